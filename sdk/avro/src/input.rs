@@ -1,4 +1,6 @@
-//! Reads the primitives of a datum. No length in it causes an allocation.
+//! Reads the primitives of a datum. No length in it causes an allocation. A Rust type is *hidden* if serde does not
+//! reveal it, as in a flattened struct or an untagged enum. `attempts` then reads the datum again with other
+//! `Fallbacks`, guided by `Found`. A `Json` field is Debezium's string that holds a JSON *document*.
 
 use super::{
     Problem, ReadOptions,
@@ -13,7 +15,7 @@ pub(super) struct Input<'de> {
     pub(super) rest: &'de [u8],
     /// How many more items arrays and maps may have.
     items_left: u64,
-    pub(super) budget: Budget,
+    pub(super) budget: Budget, // How much more memory the decoded value may take.
     /// The nodes of the schema that have had a value.
     pub(super) visited: super::NodeSet,
     pub(super) options: ReadOptions,

@@ -58,7 +58,6 @@ pub struct Candidate {
 }
 
 impl Candidate {
-    /// Moves this host behind the others for a while.
     pub(crate) fn demote(&self) {
         TIMED_OUT.lock().unwrap_or_else(PoisonError::into_inner).insert(address(&self.config), Instant::now());
     }

@@ -36,7 +36,6 @@ const PAYLOAD_VERSION_DIRECT_COMMIT: u8 = 2;
 const KIND_HANDLE_AND_POSITION: u8 = 2;
 const KIND_POSITION_ONLY: u8 = 3;
 
-// The versions of a position.
 const POSITION_JSON: u8 = 1;
 const POSITION_BINARY: u8 = 2;
 const POSITION_DESCRIBED: u8 = 3;
@@ -143,13 +142,11 @@ impl<'a> Reader<'a> {
         self.take(N as u64)?.try_into().ok()
     }
 
-    /// Reads a u32 length, and then that many bytes.
     fn length_prefixed(&mut self) -> Option<&'a [u8]> {
         let length = u32::from_le_bytes(self.array()?);
         self.take(length.into())
     }
 
-    /// Reads a varint length, and then that many bytes.
     fn varint_prefixed(&mut self) -> Option<&'a [u8]> {
         let length = self.varint()?;
         self.take(length)
@@ -174,7 +171,6 @@ impl<'a> Reader<'a> {
         Some((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
     }
 
-    /// Reads one binary value and appends it to `text`.
     fn render_value(&mut self, text: &mut String) -> Option<()> {
         // `Some(x)` is rendered as `x`. So skip up to 8 `SOME` tags; a ninth is rejected below as unknown.
         // They need a limit of their own, because they add no text and `MAX_TEXT_BYTES` does not bound them.

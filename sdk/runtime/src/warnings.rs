@@ -36,7 +36,6 @@ pub(crate) fn reported<F: Future>(work: F) -> WithDispatch<F> {
     work.with_subscriber(if current.is::<NoSubscriber>() { STDERR.clone() } else { current })
 }
 
-/// Selects the SDK's warnings, and the spans of jobs.
 fn is_printed(metadata: &Metadata<'_>) -> bool {
     let target = metadata.target();
     match *metadata.level() {

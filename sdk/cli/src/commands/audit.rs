@@ -58,7 +58,6 @@ pub(crate) async fn follow(
     }
 }
 
-/// Returns the position after the `--after` cursor, or the newest page if there is no cursor.
 fn start_position(after: Option<String>) -> AuditStart {
     after.map_or(AuditStart::Newest, AuditStart::After)
 }
@@ -100,7 +99,6 @@ fn format_number(record: &AuditItem) -> String {
     }
 }
 
-/// Formats the client, transaction, participant or store that the action changed.
 fn format_subject(subject: &Subject) -> String {
     let parts = [
         subject.client_name.as_ref().map(ToString::to_string),

@@ -223,7 +223,8 @@ fn read_newer_files(engine: &dyn Engine, previous: SnapshotRef) -> Option<Snapsh
     let version = previous.version();
     let newest = (version, &log.listed.latest_commit_file.as_ref()?.location);
     let (first_version, first) = recent::files(&previous).next().unwrap_or(newest);
-    // One listing shows whether another writer has overwritten a known commit, and whatever follows them.
+    // One listing shows whether another writer has overwritten a known commit, and whatever follows them. `recent`
+    // yields the newest commit files that no checkpoint covers, and compares them by size and modification time.
     let from = first.location.join(&format!("{first_version:020}")).ok()?;
     let listed: Vec<_> = engine.storage_handler().list_from(&from).ok()?.collect::<KernelResult<_>>().ok()?;
     if !recent::files(&previous).chain([newest]).all(|(_, known)| recent::is_unchanged(known, &listed)) {

@@ -124,6 +124,7 @@ impl Access {
             return Ok(storage.clone());
         }
         let storage = open(directory, &options)?;
+        // `vended` tells the client that its credentials expire, and that each load of the table renews them.
         let storage = if is_temporary { storage.vended()? } else { storage };
         cached.retain(|(at, ..)| at != directory);
         cached.insert(0, (directory.to_owned(), options, storage.clone()));

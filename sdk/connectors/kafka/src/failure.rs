@@ -7,7 +7,6 @@ use rdkafka::error::{KafkaError as DriverError, RDKafkaErrorCode as Code};
 /// The most bytes of a record's or another client's text that a message shows.
 const SHOWN_BYTES: usize = 400;
 
-/// The class of a librdkafka error, which determines how the caller handles it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FailureKind {
     /// Another producer has taken over the transactional id, or the broker has aborted the transaction.
@@ -18,7 +17,6 @@ pub(crate) enum FailureKind {
     Missing,
     /// The requested offset is before the start of the log, or after its end.
     OutOfRange,
-    /// A retry may succeed.
     Transient,
 }
 

@@ -1,5 +1,6 @@
 //! One client's staging directory: `staged/<txn>/` holds files and their note, `receipts/` the proof of commits, and
-//! `claims/` a job's claim records.
+//! `claims/` a job's claim records. A *note* lists a transaction's files. The *head* is the table's own record of the
+//! client's last commit, and *claim records* name the job's owner and its last commit.
 
 use std::{
     cmp::Reverse,

@@ -1,4 +1,6 @@
-//! The writer, which stages records as objects that stay invisible until the commit.
+//! The writer, which stages records as objects that stay invisible until the commit. The `route` gives each record its
+//! folder. Its `pieces` splits records that span partitions, such as Arrow batches, and is `None` for a sink that
+//! splits none.
 
 use std::{fmt, mem, sync::Arc};
 
@@ -59,7 +61,7 @@ impl<R: Send + 'static> SinkWriter for ObjectWriter<R> {
             Stage::Open(mut staging) => {
                 let sealed = staging.seal().await;
                 if sealed.is_err() {
-                    staging.drain().await;
+                    staging.drain().await; // Waits for the uploads in flight.
                 }
                 sealed
             }
@@ -103,7 +105,7 @@ impl<R: Send + 'static> WriterRecordHooks for ObjectWriter<R> {
         if rows == 0 {
             return self.write(txn, handle, mem::take(records)).await;
         }
-        let mut grouped = Grouped::new(records, &self.settings.route);
+        let mut grouped = Grouped::new(records, &self.settings.route); // Reorders them by folder until dropped.
         let chunks = grouped.as_mut().map(|grouped| grouped.chunks(rows)).map_err(|error| error.clone());
         self.stage(txn, chunks, |encoder, chunk, out| encoder.write_borrowed(chunk, out)).await
     }

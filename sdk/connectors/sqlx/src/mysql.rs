@@ -1,5 +1,6 @@
 //! The statements of MySQL and MariaDB. Only MariaDB runs the text in `/*M! */`, and only MySQL that in `/*!50700 */`
-//! or a later version's comment.
+//! or a later version's comment. The trait `Statements` documents each item. The marker row `escaped` shows that a
+//! handler has committed without its position.
 
 mod errors;
 

@@ -1,7 +1,4 @@
 //! Responses about the coordinator itself: its status and statistics, its configuration, and its version.
-//!
-//! The statistics are a time series for charts. The coordinator takes a sample at a fixed interval, and each sample is
-//! a `Point`.
 
 use std::collections::BTreeMap;
 

@@ -95,7 +95,6 @@ impl CoordinatorApi {
                     (retry_after, cause)
                 }
                 AttemptOutcome::RejectedBeforeProcessing(error) => {
-                    // A new token is tried at once, without a backoff.
                     if self.has_token_changed(&error, sent_token.as_ref()) {
                         continue;
                     }
@@ -122,8 +121,7 @@ impl CoordinatorApi {
         }
     }
 
-    /// Returns the first outcome that is not a failure of the URL itself. If all URLs fail, returns one of the
-    /// failures.
+    /// Returns the first outcome that is not a failure of the URL itself, or else one of those failures.
     async fn try_each_endpoint(
         &self,
         request: &Request<'_, AnyResponse>,
@@ -154,7 +152,6 @@ impl CoordinatorApi {
         }))
     }
 
-    /// Returns whether `error` rejects the token that was sent, and the credential has a different token by now.
     fn has_token_changed(&self, error: &ApiError, sent_token: Option<&HeaderValue>) -> bool {
         let (Some(authorization), Some(sent_token)) = (&self.authorization, sent_token) else { return false };
         error.code() == Some(Code::Unauthenticated) && authorization.has_changed_from(sent_token)
@@ -199,8 +196,7 @@ impl CoordinatorApi {
         }
         let AttemptOutcome::Final(result) = outcome else { return outcome };
 
-        // The remaining steps check the store. Only a final result must identify it, since a proxy's 503, for example,
-        // cannot.
+        // The remaining steps check the store. Only a final result must identify it, since a proxy's 503 cannot.
         let Some(store) = &response.store else { return classify_without_store_header(request, &response, result) };
         let error_code = result.as_ref().err().and_then(ApiError::code);
         // The coordinator has found that its store is not the one in the request's `Ratified-Known` header.
@@ -229,7 +225,6 @@ impl CoordinatorApi {
         AttemptOutcome::Final(result)
     }
 
-    /// Sends the request once, in a batch if both the request and the endpoint allow that.
     async fn send_to_endpoint<T>(
         &self,
         request: &Request<'_, T>,
@@ -293,8 +288,7 @@ struct AcceptedFromField {
     accepted_from: Vec<StoreId>,
 }
 
-/// Returns the stores that the responding store was restored from, with an operator's acceptance. Only the response to
-/// `open` lists them.
+/// Returns the stores that this one was restored from, with an operator's acceptance. Only `open` lists them.
 fn accepted_from(call: &str, body: &[u8]) -> Vec<StoreId> {
     if call != "open" {
         return Vec::new();

@@ -184,7 +184,6 @@ fn accepted_losses_from_env() -> Result<Vec<TxnId>, TxnError> {
     })
 }
 
-/// Waits until the client is free and opens it. If another standby wins, waits again.
 async fn open_as_standby(
     api: &CoordinatorApi,
     name: &ClientName,

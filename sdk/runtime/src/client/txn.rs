@@ -91,7 +91,6 @@ impl Recovered {
 }
 
 impl OpenTxn {
-    /// Syncs the id to the pending file, and only then begins the transaction at the coordinator.
     pub(super) async fn begin(lease: Lease) -> Result<Self, TxnError> {
         let client = lease.client.clone();
         if let Err(error) = client.pending_file.add_id(lease.id, client.api().known_store()).await {
@@ -102,8 +101,6 @@ impl OpenTxn {
         let request = BeginRequest {
             epoch: Some(client.epoch),
             timeout_ms: client.timeout,
-            // The client is its own participant: the party that must acknowledge the outcome. Until it has done so in
-            // `finish`, the coordinator lists the transaction as unfinished.
             participants: ParticipantName::from(&client.name).into(),
             ..BeginRequest::default()
         };

@@ -26,7 +26,6 @@ pub(super) struct WorkerPool<K> {
 struct Shared<K> {
     /// The keys of the tasks that are running or waiting for a permit.
     active_keys: Mutex<BTreeSet<K>>,
-    /// The size of `active_keys`, for `until_idle`.
     active_count: watch::Sender<usize>,
     permits: Semaphore,
 }

@@ -181,7 +181,6 @@ impl Replacement {
     }
 }
 
-/// Returns a function for `map_err` that adds the path, and advice if there is any, to an I/O error.
 pub(super) fn io_error_at(path: &Path) -> impl Fn(io::Error) -> PendingError + use<> {
     let path = path.to_owned();
     move |error| PendingError::Io { path: path.clone(), cause: Cause::new(format!("{error}{}", remedy(&error))) }

@@ -1,4 +1,5 @@
-//! The calls that lead up to an interruption. Cancellations and kills share them.
+//! The calls that lead up to an interruption. Cancellations and kills share them. A *point* numbers the places at which
+//! a call can be interrupted.
 
 use std::fmt;
 
@@ -20,7 +21,6 @@ const TARGET_RECORDS: [u64; 4] = [3, 4, 10_001, 10_002];
 /// Every point up to this one is tried. Later points are sampled, so that a call that polls in a loop ends.
 const EXHAUSTIVE_POINTS: usize = 100;
 
-/// The point to try after this one.
 pub(super) fn next_point(point: usize) -> usize {
     point + 1 + point.saturating_sub(EXHAUSTIVE_POINTS) / 4
 }
@@ -105,7 +105,6 @@ pub(super) struct Handles {
     pub(super) target: Option<String>,
 }
 
-/// A process that runs a trial.
 pub(super) struct Session<'t, H: SinkHarness> {
     harness: &'t H,
     trial: &'t Trial,

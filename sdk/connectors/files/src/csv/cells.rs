@@ -49,7 +49,7 @@ pub(super) struct Cells<'de> {
     pub(super) is_at_row: bool,
     /// Whether the type has requested a value without stating what it expects.
     pub(super) has_untyped: bool,
-    /// The column whose cell is replaced by invalid UTF-8, which nearly every field rejects.
+    /// The column whose cell is replaced by invalid UTF-8 to test if a field reads it. Nearly every field rejects that.
     pub(super) spoiled: Option<usize>,
 }
 
@@ -268,6 +268,7 @@ impl<'de> Deserializer<'de> for &mut Cells<'de> {
             return visitor.visit_map(self.by_cell());
         }
         let column = self.columns.get(self.next_cell);
+        // If a number would print differently, as 1.10 does, `Kept` leaves it as text and `Undecided` stops the job.
         let spelling = column.map_or(Spelling::Irrelevant, |column| column.spelling);
         let text = self.take()?;
         let long_numbers = match self.untyped {
@@ -324,7 +325,7 @@ impl<'de> MapAccess<'de> for Cells<'de> {
             self.next_column += 1;
             match &column.field {
                 Some(field) => return seed.deserialize(BorrowedStrDeserializer::new(field)).map(Some),
-                None => self.next_cell += 1,
+                None => self.next_cell += 1, // No field reads this column.
             }
         }
         Ok(None)

@@ -1,6 +1,7 @@
 //! Turns records into rows and bad rows, with blocking I/O.
 //!
-//! Lines that are one valid row each are read in bulk. Every other record goes through [`RowReader::next_row`].
+//! Lines that are one valid row each are read in bulk. Every other record goes through [`RowReader::next_row`]. A
+//! header is not *settled* while its rows may be misread, as when another delimiter fits the file too.
 
 use std::borrow::Cow;
 
@@ -34,10 +35,10 @@ const ESCAPE: &str = r#"if quotes are written as \", as by Spark, set escape(b'\
 pub(crate) struct RowReader {
     input: Input,
     settings: Settings,
-    shape: Shape,
+    shape: Shape, // The kind of the row type, such as a struct with its field names, or a tuple.
     /// `None` while the file has no complete header.
     header: Option<Header>,
-    blocks: Blocks,
+    blocks: Blocks, // Reads the plain rows in bulk.
 }
 
 /// Splits the lines that are one whole row each.
@@ -62,7 +63,7 @@ impl<'a> PlainRows<'a> {
     #[inline]
     pub(crate) fn split(self, line: &'a str, cells: &mut Vec<Cow<'a, str>>) -> bool {
         let start = cells.len();
-        let added = &self.header.added;
+        let added = &self.header.added; // The values of the last columns, which come from the path.
         let is_row = self.header.records.splitter.split_line(line, cells).is_some()
             && cells.len() - start + added.len() == self.columns().len()
             && !(self.settings.skip_blank_rows && cells.iter().skip(start).all(|cell| cell.trim_ascii().is_empty()));
@@ -130,6 +131,7 @@ impl RowReader {
         self.settings.decimal_comma
     }
 
+    /// Whether a point may group thousands: the delimiter was detected as `;`, and `decimal_comma` is not set.
     pub(crate) fn has_ambiguous_points(&self) -> bool {
         let has_semicolons = self.input.facts().header.as_ref().is_some_and(|header| header.delimiter == b';');
         has_semicolons && self.settings.delimiter.is_none() && !self.settings.decimal_comma
@@ -204,7 +206,7 @@ impl RowReader {
             self.header = header::read(&mut self.input, &self.settings, &self.shape)?;
         }
         let Some(header) = &mut self.header else { return Ok(None) };
-        header.settle(&self.input)?;
+        header.settle(&self.input)?; // Fails for an unsettled header, unless the job resumes after the first row.
         if self.input.position().offset < header.end.offset {
             self.input.seek(&header.end)?;
         }

@@ -1,4 +1,8 @@
 //! Opens the file of a visit, also after it has been rotated. Blocks.
+//!
+//! `Current` is the place in a partly read file. `Traits` distinguish a file from the next one under its name: the
+//! inode, the time, a hash of the first record and a sample of the content. `Kinship` grades how well a name marks a
+//! generation of a log, and `Unrelated` is the greatest.
 
 use super::{
     Result,
@@ -61,7 +65,7 @@ impl<T: Send + 'static> Files<T> {
         if start.length < start.at.offset && !self.starts_with(&file, &start.at)? {
             return Err(FileSourceError::Changed { path: self.path(&file.name), at: start.at });
         }
-        self.check_not_copied(&file, &start, finished)?;
+        self.check_not_copied(&file, &start, finished)?; // Fails for a copy of a file that was read.
         if start.at.offset > 0 {
             decoder.resume(&start.at)?;
         }
@@ -125,7 +129,7 @@ impl<T: Send + 'static> Files<T> {
             visit.fail(error);
             return visit;
         };
-        // The next visit reads the lines after it.
+        // The last line that was read has grown since. The stamp `removed` forces a visit for the lines after it.
         let stamp = removed(identity(file.stamp));
         let failure = Some((start.at.lines, error.to_string()));
         Visit { stamp, failure, ..Visit::new(file, Current { at, ..start }) }
@@ -196,7 +200,7 @@ impl<T: Send + 'static> Files<T> {
             }
             Err(error) => return Err(error),
         };
-        decoder.input().end_at(visit.outcome.map(|outcome| outcome.end.offset));
+        decoder.input().end_at(visit.outcome.map(|outcome| outcome.end.offset)); // A finished visit ends as before.
         if is_first {
             visit.size = file.size;
             visit.is_fresh = file.is_fresh;

@@ -3,7 +3,8 @@
 //!
 //! Names, inodes and times only propose candidates, and the checksum of the bytes that were read decides. An *archive*
 //! is a compressed file. `Kinship` grades how well a name marks a generation of a log: `Named` (`app.log.1`) suffices,
-//! while `Likely` (`app-1.log`) and `Unrelated`, which compare greater, need more evidence.
+//! while `Likely` (`app-1.log`) and `Unrelated`, which compare greater, need more evidence. An `outline` is a file's
+//! length and the hash of its first record, which `traits.first` holds for a file that was read, or 0 if unknown.
 
 use std::collections::{HashMap, HashSet};
 

@@ -1,5 +1,7 @@
 //! Stores each topic's [plan](super::plan), the offsets at which the group starts, at the coordinator. If several
-//! copies of a job start together, only one can commit a plan, so all use the same one.
+//! copies of a job start together, only one can commit a plan, so all use the same one. To *pin* a partition is to
+//! store its start in the plan. The `Roster` lists the job name's clients with their last commits. Its *sources* are
+//! the clients of a `KafkaSource` job, as opposed to a group.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -46,12 +48,11 @@ pub(super) struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    /// Returns the plans of all topics, and creates the missing ones.
     pub(super) async fn load_or_create(&self) -> Result<Plans, JobError> {
         let mut retries = 0;
         loop {
             match self.attempt().await {
-                Err(error) if is_fenced(&error) => {}
+                Err(error) if is_fenced(&error) => {} // Another copy has opened the same client.
                 result => return result,
             }
             tokio::time::sleep(jittered(DELAYS.without_jitter(retries))).await;
@@ -104,7 +105,7 @@ impl Planner<'_> {
 
     async fn create(&self, roster: &Roster, absent: Absent) -> Result<(), JobError> {
         if self.migrate_from.is_empty() && roster.is_new(&self.settings.topics) {
-            reject_source(self.positions, self.settings).await?;
+            reject_source(self.positions, self.settings).await?; // Fails if the destination has output of a source.
         }
         let mut predecessors = Vec::new();
         let mut plans = Vec::new();
@@ -147,7 +148,7 @@ impl Planner<'_> {
         let mut plan = Plan::new(&info);
         let unstarted = moved.iter().filter(|position| position.by_topic().is_empty()).count();
         plan.adopt(&splits, unstarted).map_err(invalid)?;
-        let mut plan = plan.compacted();
+        let mut plan = plan.compacted(); // Omits the partitions that start at offset 0.
         if plan.start.partitions.len() > MAX_PINNED_PARTITIONS && splits.is_empty() {
             // Each partition then commits its start when it is first assigned.
             plan = unpinned;
@@ -159,7 +160,7 @@ impl Planner<'_> {
             )));
         }
         if plan.start.partitions.len() > MAX_SPLIT_PARTITIONS {
-            plan.start.anchors.clear();
+            plan.start.anchors.clear(); // Anchors identify the last records read, to detect a truncation.
         }
         Ok(plan)
     }

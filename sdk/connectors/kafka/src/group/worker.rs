@@ -1,4 +1,5 @@
-//! Divides the copy's assigned partitions into jobs, and replaces those jobs when the assignment changes.
+//! Divides the copy's assigned partitions into jobs, and replaces those jobs when the assignment changes. A `Unit` is
+//! the partitions of one job.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -108,7 +109,7 @@ impl<S: Source> Worker<S> {
         let size = if self.copy.job.is_stateful() { 1 } else { MAX_UNIT_PARTITIONS };
         let wanted: BTreeSet<Unit> =
             Vec::from_iter(self.assigned.iter().cloned()).chunks(size).map(Unit::from).collect();
-        self.copy.slots.set_assigned(wanted.len());
+        self.copy.slots.set_assigned(wanted.len()); // `slots` limits how many of the jobs run at once.
         for (_, running) in self.running.iter_mut().filter(|(unit, _)| !wanted.contains(*unit)) {
             running.is_replaced = true;
             running.stop.stop();

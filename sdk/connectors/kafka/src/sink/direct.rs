@@ -28,7 +28,7 @@ pub(super) struct DirectWriter {
     committer: KafkaCommitter,
     /// Opened by the first `begin`, which names the client. A cancelled call drops it.
     session: Option<Session>,
-    current: Current<KafkaHandle, KafkaHandle>,
+    current: Current<KafkaHandle, KafkaHandle>, // Each call takes it and puts its result back. A failure stays.
     open_bytes: u64,
     pub(super) written_bytes: u64,
     /// The largest record that the session's producer accepts.
@@ -95,7 +95,7 @@ impl DirectWriter {
             return Err(SinkError::unusable(format!("{} has no marker; call pre_commit before decide", txn.txn_id)));
         };
         let context = txn.clone();
-        let pruned = self.in_session(move |session| session.commit(&context)).await?;
+        let pruned = self.in_session(move |session| session.commit(&context)).await?; // Aborts whose records may go.
         let committer = &self.committer;
         let owner = self.committer.settings.owner(&txn.client);
         let mut notes: Vec<_> = pruned.into_iter().map(|txn_id| (owner.abort_record(txn_id), None)).collect();
@@ -108,7 +108,7 @@ impl DirectWriter {
         if let Err(error) = committer.write_records(&owner, &notes).await {
             tracing::debug!(client = %txn.client, %error, "cannot write the receipt of a commit");
         }
-        committer.settings.step(KafkaStep::Shown);
+        committer.settings.step(KafkaStep::Shown); // Each `step` only calls a hook for tests.
         Ok(())
     }
 
@@ -137,7 +137,7 @@ impl DirectWriter {
         for (number, record) in records.iter_mut().enumerate() {
             let (target, topic, partitions) = router.route(record, number).await.map_err(with_sink_scope)?;
             if let Some(keyed) = topic.keyed(record) {
-                *record = keyed;
+                *record = keyed; // A broadcast record gets the key `{}`, because its compacted topic needs one.
             }
             let copies = partitions.len() as u64;
             let bytes = record.row_bytes() as u64 * copies;

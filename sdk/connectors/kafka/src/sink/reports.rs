@@ -1,4 +1,6 @@
-//! The events of a transactional producer: delivery reports, log lines and statistics. All calls block.
+//! The events of a transactional producer: delivery reports, log lines and statistics. All calls block. The log's
+//! wording is not a stable API, so statistics replace it once an expected line is missing. `needs_new_epoch` demands a
+//! new producer epoch, which makes the brokers reject the late requests of this one.
 
 use std::{
     io,

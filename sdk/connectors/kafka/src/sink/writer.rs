@@ -32,9 +32,9 @@ const MAX_PIECE_BYTES: usize = 512 * 1024;
 /// transaction fails.
 pub struct KafkaWriter {
     settings: Arc<Settings>,
-    layout: Arc<Layout>,
-    plain: Arc<SharedPlain>,
-    current: Current<Box<Open>, KafkaHandle>,
+    layout: Arc<Layout>,     // The sink's topics, and the brokers' `transaction.max.timeout.ms`.
+    plain: Arc<SharedPlain>, // The producer that writes outside Kafka transactions.
+    current: Current<Box<Open>, KafkaHandle>, // Each call takes it and puts its result back. A failure stays.
     staged_bytes: u64,
     open_bytes: u64,
     direct: Option<DirectWriter>,
@@ -77,7 +77,7 @@ impl SinkWriter for KafkaWriter {
     /// # Errors
     /// [`SinkError::Retry`] if the brokers are unreachable.
     async fn begin(&mut self, txn: &TxnContext) -> Result<KafkaHandle, SinkError> {
-        self.settings.step(KafkaStep::Begin);
+        self.settings.step(KafkaStep::Begin); // Each `step` only calls a hook for tests.
         if let Some(direct) = &mut self.direct {
             return direct.begin(txn).await;
         }
@@ -89,7 +89,7 @@ impl SinkWriter for KafkaWriter {
         let noted_at = plain
             .write_record(marker_partition, &owner.note_key(txn.txn_id), Some(begin.to_string().as_bytes()))
             .await?;
-        self.settings.begun_here.begun(&owner, txn.txn_id);
+        self.settings.begun_here.begun(&owner, txn.txn_id); // This process then need not read the note back.
         let handle = KafkaHandle::new(&self.settings.name, noted_at);
         let area = if let Some(root) = self.settings.directory() {
             StagingArea::File(SpoolFile::create(root, spool::path(root, &owner, txn.txn_id)).await?)
@@ -157,7 +157,7 @@ impl WriterHooks for KafkaWriter {
         if let Some(direct) = &self.direct {
             return direct.is_full();
         }
-        // Full at 80% of either limit.
+        // Full at 80% of either limit: the size, or the time in which one Kafka transaction must publish the rows.
         let with_margin = self.open_bytes.saturating_add(self.open_bytes / 4);
         with_margin >= self.settings.max_transaction_bytes
             || self.settings.throughput.time_for(with_margin) > self.layout.max_timeout
@@ -210,7 +210,7 @@ impl KafkaWriter {
     }
 
     /// Returns the lowest offset that the next transaction's staged rows can have. Its begin note stores this, so that
-    /// a sweep keeps those rows. Rows in files get `i64::MAX`, which holds back no sweep.
+    /// a sweep, which deletes old staged rows, keeps them. Rows in files get `i64::MAX`, which holds back no sweep.
     async fn rows_begin(&self, plain: &Arc<PlainProducer>, partition: i32) -> Result<i64, SinkError> {
         if self.settings.directory().is_some() {
             return Ok(i64::MAX);
@@ -233,7 +233,7 @@ impl KafkaWriter {
         let mut router = Router::new(&self.layout, &self.plain, &self.settings.brokers);
         for (number, record) in records.iter().enumerate() {
             let (index, target, partitions) = router.route(record, number).await?;
-            let keyed = target.keyed(record);
+            let keyed = target.keyed(record); // A broadcast record gets a key if its topic is compacted.
             let record = keyed.as_ref().unwrap_or(record);
             let staged: Result<usize, _> =
                 partitions.map(|partition| open.push((index, target), record, partition)).sum();

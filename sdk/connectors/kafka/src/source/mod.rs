@@ -198,8 +198,8 @@ pub struct KafkaSource {
     last_timestamp: LastTimestamp,
     /// Set by a job, until the first seek has checked that no `KafkaGroup` of its name has newer output.
     pub(crate) unchecked_job: Option<GroupCheck>,
-    pub(crate) handover: Handover,
-    originals: Originals,
+    pub(crate) handover: Handover, // Carries positions to or from a `KafkaGroup` of the same name in a command.
+    originals: Originals,          // Consumers that fetch the original records of dead letters.
     /// The role (see `sharing`) in the position from which a group's source has resumed. Later positions keep it.
     sharing: Option<Arc<Sharing>>,
     /// The reader schemas of a group's partition that has no position yet.

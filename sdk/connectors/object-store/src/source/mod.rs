@@ -143,7 +143,8 @@ impl BatchFormat for ArrowFormat {
 /// The allocations of an array that Arrow does not count.
 const ARRAY_OVERHEAD_BYTES: usize = 192;
 
-/// Microseconds are the default unit, so they say nothing about the numbers in a file.
+/// Microseconds are the default unit, so they say nothing about the numbers in a file. The marked fields reject an
+/// integer that would be a time near 1970.
 fn guard_units(schema: &SchemaRef) -> SchemaRef {
     const REMEDY: &str = "as microseconds, it would be a time near 1970; write the time as text, or give the column a \
         type with the number's unit";

@@ -1,4 +1,8 @@
 //! What a source keeps from one replication connection to the next.
+//!
+//! A mirror's source, sink and commands talk through `Notes`, rows in the target. A `Request` there is for a new copy
+//! of a table, or for a *verification*: a command that compares the target with a snapshot which the source exports for
+//! it.
 
 use std::{collections::HashSet, convert::Infallible, sync::Arc, time::Duration};
 
@@ -30,7 +34,7 @@ pub(super) struct Memory {
     pub(super) history: Option<Arc<Catalog>>,
     /// The job committed a migration's position and ended before it applied the migration, so the history is older.
     pub(super) is_history_behind: bool,
-    pub(super) forced_copies: ForcedCopies,
+    pub(super) forced_copies: ForcedCopies, // The tables to copy again although the catalog shows no reason.
     /// The open transaction that a verification waits for.
     pub(super) awaited_xid: Option<u32>,
     /// How often that verification was postponed.
@@ -39,7 +43,7 @@ pub(super) struct Memory {
     pub(super) unsettled: Option<(Arc<Migration>, Lsn)>,
     /// The requests in the mirror's target, and the task that polls them.
     inbox: Option<(watch::Receiver<Vec<Request>>, Task<Infallible>)>,
-    handled: HashSet<Uuid>,
+    handled: HashSet<Uuid>, // The requests that a finished span has covered.
     hold: Option<Hold>,
 }
 
@@ -94,6 +98,7 @@ impl Memory {
         self.awaited_xid = None;
         self.postponements = 0;
         let Some(migration) = &span.migration else { return };
+        // An announced migration must reach the mirror even if its span has no rows.
         self.unsettled = span.is_announced.then(|| (migration.clone(), span.end()));
         self.history = Some(migration.current.clone());
         self.handled.extend(&migration.requests);

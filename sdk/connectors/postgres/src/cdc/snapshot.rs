@@ -1,4 +1,8 @@
 //! Copies tables as of the consistent point of a temporary slot.
+//!
+//! A table's `Scope` says which rows to copy: all (`Whole`), those of some partitions, or none (`New`). `Control` is
+//! the connection for catalog queries. The *watchdog* ends a copy that blocks another session, or whose client has
+//! vanished.
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -130,7 +134,7 @@ impl Snapshot {
         }
         // Fails for too many tables, before a slot exists that would retain WAL.
         Known::of(&catalog).encode()?;
-        takeover::label(&settings, &control, &mut connection).await?;
+        takeover::label(&settings, &control, &mut connection).await?; // Lets a successor terminate it.
         // The job's slot is older than the snapshot, so it has every change after the snapshot.
         slot::ensure(&settings, &control, &mut connection).await?;
         for _ in 0..ATTEMPTS {
@@ -150,7 +154,7 @@ impl Snapshot {
                 slot: settings.slot.clone(),
                 lsn,
                 last_commit: (lsn, None),
-                tables: Known::of(&catalog).encode()?,
+                tables: Known::of(&catalog).encode()?, // A summary of the tables, to notice later DDL.
                 mark: Some(Mark::of(&catalog, &frozen.reading)),
                 ..CdcPosition::default()
             };
@@ -209,7 +213,7 @@ impl Snapshot {
             oids.join(",")
         );
         let facts = connection.query_one(&sql).await?;
-        connection.allow_backpressure().await?;
+        connection.allow_backpressure().await?; // A slow sink must not time the connection out.
         // `truncates` is off for a mirror, whose migration discards the old rows.
         let mut snapshot = Box::new(Self {
             connection,
@@ -293,7 +297,7 @@ impl Snapshot {
         Ok(Vec::new())
     }
 
-    /// Returns the text of some rows, the end of each, and whether the table is complete.
+    /// Returns the text of some rows, the end of each, and whether the table is complete. It may return no rows yet.
     async fn receive(&mut self, max_records: usize) -> Result<(String, Vec<usize>, bool), Cause> {
         let mut text = Vec::new();
         let mut ends = Vec::with_capacity(max_records.min(4096));

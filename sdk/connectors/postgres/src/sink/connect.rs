@@ -47,6 +47,7 @@ pub(super) fn connect<'a>(settings: &'a Settings, application: &'a str) -> BoxFu
     Box::pin(async move {
         let mut connected =
             reach(&settings.database, settings, application).await.map_err(Failure::into_determinate)?;
+        // The first host was a standby. If the URL has several, connect again and skip the read-only ones.
         if connected.is_none()
             && let Some(database) = settings.database.without_standbys()
         {
@@ -139,7 +140,7 @@ impl Connected {
             self.session.end(DOING, &statements).await
         };
         self.dedicated.get_or_try_init(set).await.map(drop).map_err(|failure: Failure| match failure.certainty() {
-            Some(_) => failure.into_determinate(),
+            Some(_) => failure.into_determinate(), // Only a temporary failure has a certainty.
             None => SinkError::rejected(format!(
                 "cannot use prepared transactions: {failure}. Once none is pending, a job's first sink can also \
                  {DIRECT_COMMIT}"

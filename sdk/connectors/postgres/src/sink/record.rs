@@ -15,8 +15,8 @@ use crate::database::{Failure, Session, TypedValues, literal, value_at};
 
 const DOING: &str = "check the commit record";
 
-/// Locks and checks the record in the open transaction, and returns the [origin](direct::origin). Sends its requests
-/// when it is first polled.
+/// Locks and checks the record in the open transaction. Returns the [origin](direct::origin), which identifies the
+/// marker table. Sends its requests when it is first polled.
 pub(super) async fn hold(
     connected: &Connected,
     settings: &Settings,
@@ -36,7 +36,7 @@ pub(super) async fn hold(
         direct::origin_sql(connected, settings)
     );
     // $1 selects the client's claims, whose keys are in the column `client`. $2 is this owner's key, $3 to $6 are the
-    // ranges of the keys of commits, and $7 to $9 identify the previous commit's marker.
+    // ranges of the `commit_` and `done_` keys, and $7 to $9 identify the previous commit's marker.
     let claims = Kind::Claims.of(settings, &txn.client);
     let [commits, dones] = record.key_ranges();
     let values: TypedValues<'_> = &[

@@ -103,7 +103,6 @@ pub(super) async fn under(session: &Session, settings: &str, doing: &str, sql: &
     entered.and(rows).and_then(|rows| left.map(|()| rows))
 }
 
-/// Converts stored text to a key.
 pub(super) async fn parse(session: &Session, columns: &[Column], texts: &[String]) -> Result<Key, ReadError> {
     let values =
         texts.iter().zip(columns).map(|(text, column)| format!("{}::text::{}", literal(text), cast(&column.kind)));

@@ -31,7 +31,7 @@ struct Candidate {
     key: Key,
     seen: Instant,
     next_warning: Duration,
-    writers: Option<Vec<String>>,
+    writers: Option<Vec<String>>, // The ids of those transactions, once they are listed.
 }
 
 pub(super) enum ReadLimit {
@@ -49,7 +49,7 @@ impl Watermark {
         }
         match &self.complete {
             Some(complete) if !self.is_drained => return Ok(ReadLimit::Until(complete.clone())),
-            Some(_) if !scope.options.follows => return Ok(ReadLimit::NoRows),
+            Some(_) if !scope.options.follows => return Ok(ReadLimit::NoRows), // A bounded read has only one watermark.
             _ => {}
         }
         if self.candidate.is_none() {
@@ -94,7 +94,7 @@ impl Candidate {
     }
 }
 
-/// Whether to wait for writers, and the allowed lateness.
+/// Whether to wait for writers, and the allowed lateness. `filters_by_clock` means that the query filters by the clock.
 fn policy(scope: &Scope<'_>) -> Result<(bool, Duration), ReadError> {
     let Scope { options, tables, .. } = scope;
     if tables.is_standby && options.waits_for_writers == Some(true) {

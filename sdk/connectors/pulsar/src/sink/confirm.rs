@@ -71,7 +71,7 @@ impl Commits<'_> {
         } else if self.settle().await?.as_deref() != Some(marker.value) {
             return Err(Error::Unavailable(format!("the marker of Pulsar transaction {txn} was dropped or replaced")));
         }
-        self.log.trim_before(intent);
+        self.log.trim_before(intent); // A marker has the whole state, so earlier entries may be deleted.
         Ok(true)
     }
 
@@ -109,7 +109,7 @@ impl Commits<'_> {
         let txn = transaction.id();
         let output = transaction.output.take();
         let rows = output.as_ref().map(Output::spans).unwrap_or_default();
-        let confirms = self.session.buffers.has_had_access();
+        let confirms = self.session.buffers.has_had_access(); // Whether this writer can use the admin API.
         let mut manifest = Manifest { previous: checksum(previous), rows, confirms, replaces: Vec::new() };
         if let Some(Incomplete { attempt, .. }) = repaired {
             manifest.replaces.clone_from(&attempt.manifest.replaces);
@@ -167,7 +167,7 @@ impl Commits<'_> {
         self.decide(transaction, previous.as_deref(), &repair.marker, Some(incomplete)).await.map(drop)
     }
 
-    /// Releases what a repair might have needed.
+    /// Releases what a repair might have needed: the batches in memory, and transactions that must not commit.
     async fn clean_up(&mut self) -> Result<()> {
         lock(&self.session.unconfirmed).remove(&self.log.topic);
         if !self.log.history.abandoned.is_empty() {

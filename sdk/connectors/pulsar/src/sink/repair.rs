@@ -64,6 +64,7 @@ impl Repair {
                 Some((_, batches)) => Origin::Memory(batches.clone()),
                 None => match stored::entry(&session.client, &partition, span.first).await? {
                     Response::Found(_) => Origin::Broker,
+                    // The program has accepted this loss with `accept_commit`.
                     _ if settings.accepted.contains(&txn) => Origin::Remainder,
                     // Nobody reads past an open transaction, so retention would have deleted committed rows too.
                     Response::Missing if *status == Status::Open => Origin::Remainder,

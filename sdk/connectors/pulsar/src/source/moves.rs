@@ -36,6 +36,7 @@ impl PulsarStart {
     async fn after(self, subscription: &Subscription) -> Result<EntryId> {
         match self {
             Self::Earliest => Ok(EntryId::EARLIEST),
+            // A reader that starts at the end counts the newest entry as acknowledged.
             Self::Latest => Ok(subscription.reader(EntryId::LATEST).await?.bounds().await?.acknowledged),
             Self::Time(time) => {
                 // This creates a partition that the broker has deleted while it was idle.
@@ -114,11 +115,13 @@ async fn past_loss(
         partitions.push(match subscription.check_loss(cursor.oldest_needed(), None).await {
             Err(Error::Lost(_)) => {
                 lost.push(index);
-                // Another cluster may have lower ids.
+                // Another cluster may have lower ids. A rebuilt topic has newer messages under the ids that were read.
                 let is_other = PulsarStart::Latest.after(subscription).await? < cursor.entry
                     || subscription.is_rebuilt(cursor.oldest_needed()).await?;
                 match subscription.acknowledged().await? {
                     _ if is_other => Cursor::new(EntryId::EARLIEST),
+                    // The cursor reads the compacted ledger, which has the newest message of each key, in place of the
+                    // deleted entries up to `compacted_to`.
                     Some(end) if cursor.compacted_to.is_some() => Cursor { compacted_to: Some(end), ..*cursor },
                     _ => Cursor::new(cursor.entry),
                 }

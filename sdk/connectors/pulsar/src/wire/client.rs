@@ -59,6 +59,8 @@ pub(crate) struct Client {
     pub(crate) pulsar: Pulsar,
     pub(crate) admin: Admin,
     connections: Mutex<HashMap<Route, Arc<Connection>>>,
+    /// Its `check` makes a rejected login or lookup temporary for five minutes if the same scope has succeeded before,
+    /// because an outage of the identity provider or metadata store gives the same errors.
     access: Access,
 }
 

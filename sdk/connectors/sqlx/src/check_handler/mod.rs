@@ -136,6 +136,7 @@ where
         for run in plan::runs(count, is_batch, sink.declared.checkpoint_hint.splits_pages) {
             match self.run(&run, &mut expected, &mut read).await {
                 Ok(()) => {}
+                // A clock or chance cannot explain this finding, so the last run is not needed.
                 Err(finding) if finding.suspect.is_certain() => return Err(finding.in_run(&run)),
                 Err(finding) => {
                     result = Err(finding.in_run(&run));
@@ -164,8 +165,8 @@ where
     {
         (self.reset)().await.map_err(|error| Finding::of_test("reset", &error.into()))?;
         expected.check_state(0, read().await?, "after `reset`", Suspect::Reset)?;
-        let mut marker = TestMarker::new();
-        let mut replica = Replica::new((self.sink)());
+        let mut marker = TestMarker::new(); // Stands for a job's position, and is removed after the run.
+        let mut replica = Replica::new((self.sink)()); // Stands for one process of the job.
         let steps = async {
             for step in &run.steps {
                 if step.writer == Writer::Restarted {
@@ -207,6 +208,7 @@ impl<T: PartialEq + fmt::Debug> Expected<T> {
             let moment = format!("after the rollback of {records}");
             return self.check_state(step.records.start, found, &moment, Suspect::OutsideWrite);
         }
+        // Only the first run reaches a state that is not recorded yet.
         if step.records.end == self.states.len() {
             self.letters.extend(letters.clone());
         }

@@ -3,6 +3,9 @@
 //! The handler's error may hide the real cause. It may have ended the transaction itself, turned a conflict into text,
 //! or omitted a column that every record needs. The rollback reveals those, and its error then replaces the handler's.
 //! Only `undo_batch` keeps the transaction. Every other path closes the connection, which rolls back what is left.
+//! `Origin::Program` means that no driver error is among its sources. The rollback then starts with a *probe* for a
+//! hidden conflict. `Swallowed` means that an earlier statement has failed, and `Ended` that the sink's transaction is
+//! gone.
 
 use ratified_runtime::SinkError;
 
@@ -76,7 +79,7 @@ impl<D: Driver> Open<D> {
         let sql = format!("ROLLBACK TO SAVEPOINT ratified_batch{check}; RELEASE SAVEPOINT ratified_batch");
         let Some(reply) = self.run_after_failure(failure, &sql).await? else { return Ok(false) };
         self.check_required_column(failure).await?;
-        Ok(!reply.has(NOT_UNDONE))
+        Ok(!reply.has(NOT_UNDONE)) // That is MySQL's warning about an incomplete rollback.
     }
 
     /// Runs the first statements after the handler's failure, and fails if they reveal another cause. `None` means that

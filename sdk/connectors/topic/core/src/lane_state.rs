@@ -23,8 +23,7 @@ const EPOCH_MASK: u64 = (1 << 52) - 1;
 pub struct Ongoing {
     /// The plain epoch of the process that wrote the transaction.
     pub epoch: Epoch,
-    /// The position of the transaction's first frame. A *trim*, which deletes the oldest frames, must keep the log from
-    /// there on.
+    /// The position of the transaction's first frame. A trim must keep the log from there on.
     pub first: Position,
     /// The location of its *prepare record*, the item that lists its frames. `None` if it is not prepared yet.
     pub prepared: Option<Place>,
@@ -115,15 +114,12 @@ impl LaneState {
         Epoch::new(reset_bits | owner.as_u64().min(EPOCH_MASK))
     }
 
-    /// Returns the packed fence that lets every epoch write again: one more reset, and epoch 0. Returns `None` if the
-    /// number of resets would overflow.
+    /// Returns the packed fence with one more reset and epoch 0, which lets every epoch write, unless it overflows.
     pub(crate) fn fence_after_reset(&self) -> Option<Epoch> {
         // Setting all epoch bits and adding 1 clears them, and carries into the count of resets.
         (self.fence | EPOCH_MASK).checked_add(1).map(Epoch::new)
     }
 
-    /// Returns the trim point: frames before it may have been deleted.
-    ///
     /// This lets the lane recognise a repeated commit whose marker was deleted. A trim never passes an ongoing
     /// transaction, so one that was prepared before the trim point must already have had its marker.
     pub(crate) const fn trimmed_below(&self) -> Position {
@@ -135,9 +131,8 @@ impl LaneState {
         self.consumed
     }
 
-    /// Returns the first position that a trim must keep for this lane, or `None` if the lane needs no frame. For a
-    /// client, that is the first frame of its oldest ongoing transaction. For a consumer, it is the first unread
-    /// position.
+    /// Returns the first position that a trim must keep for this lane, if any: the first frame of a client's oldest
+    /// ongoing transaction, or a consumer's first unread position.
     pub fn needed_from(&self) -> Option<Position> {
         let consumed = match self.consumed {
             Consumed::UpTo(position) => Some(position),
@@ -157,10 +152,7 @@ impl LaneState {
         }
     }
 
-    /// Applies the lane's next item, which is at `place`.
-    ///
-    /// Returns the transaction and its outcome if the item ended an ongoing transaction. Only the first marker after a
-    /// transaction's data does so.
+    /// Applies the lane's next item. Returns the outcome if the item is the first marker after a transaction's data.
     pub(crate) fn apply_change(&mut self, place: Place, change: StateChange) -> Option<(TxnId, Outcome)> {
         match change {
             StateChange::Data(txn_id, epoch) => {
@@ -175,7 +167,6 @@ impl LaneState {
                 let was_ongoing = self.ongoing.remove(&txn_id).is_some();
                 return was_ongoing.then_some((txn_id, outcome));
             }
-            // `epoch` is a packed fence here, so a reset compares as greater than every earlier value.
             StateChange::Fence(epoch) => self.fence = self.fence.max(epoch.as_u64()),
             // A snapshot repeats the state that the earlier items gave. Only its trim point can be new.
             StateChange::Snapshot(trimmed_below) => self.trimmed_below = self.trimmed_below.max(trimmed_below),

@@ -6,7 +6,6 @@
 //! 3. Read the commit markers (`Item::End`) that some consumer has not read yet. By default, a consumer fetches a
 //!    transaction's messages only when it reaches the marker. For example, a consumer at position 7 still needs
 //!    messages at 5 if their marker is at 9. So lower the trim point to the first frame of each such transaction.
-//! 4. Return the trim point. The caller removes the frames.
 
 use std::collections::VecDeque;
 

@@ -39,7 +39,6 @@ use super::connection::{
 };
 use crate::error::Cause;
 
-/// A call that waits for the next batch.
 struct QueuedCall {
     client: ClientHash,
     operation: EncodedOperation,
@@ -62,7 +61,6 @@ pub(super) struct Batcher {
     target: Arc<BatchTarget>,
 }
 
-/// The URL of `/v1/batch`, and the transport through which one `Batcher` reaches it.
 struct BatchTarget {
     url: reqwest::Url,
     transport: Arc<dyn HttpTransport>,
@@ -78,7 +76,6 @@ struct CallQueues {
 }
 
 enum Admission {
-    /// There is no request to wait for, so the call is sent alone in this slot.
     SendNow(SlotGuard),
     /// The call does not fit into a batch, and is sent alone without a slot.
     TooLarge,
@@ -178,7 +175,6 @@ impl Batcher {
     }
 }
 
-/// Awaits `request`, and then releases the slot, which dispatches the calls that were queued in the meantime.
 async fn send_holding_slot(
     slot: Option<SlotGuard>,
     request: impl Future<Output = Result<RawResponse, Cause>>,

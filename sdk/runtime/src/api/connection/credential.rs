@@ -17,9 +17,7 @@ use tokio::time::Instant;
 
 use crate::error::{ApiError, Cause};
 
-/// How often a token file is reloaded.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
-/// How much of a token file is read.
 const MAX_TOKEN_FILE_BYTES: u64 = 8192;
 
 /// A bearer token created by `ratifyd token`. It is sent only over `https` or to a loopback address, and never logged.
@@ -78,7 +76,6 @@ struct TokenState {
 }
 
 impl Authorization {
-    /// Loads the token. Fails if it is missing or invalid, or if one of `urls` would expose it unencrypted.
     pub(crate) fn new(credential: &Credential, urls: &[&reqwest::Url]) -> Result<Self, ApiError> {
         let setup_error = |problem: String| ApiError::Setup(Cause::new(problem));
         if let Some(url) = urls.iter().find(|url| !is_https_or_loopback(url)) {
@@ -154,7 +151,6 @@ impl Authorization {
     }
 }
 
-/// Returns whether a request to `url` is safe from eavesdropping on the network.
 pub(crate) fn is_https_or_loopback(url: &reqwest::Url) -> bool {
     let host = url.host_str().unwrap_or_default();
     let address = host.trim_start_matches('[').trim_end_matches(']').parse::<std::net::IpAddr>();

@@ -121,7 +121,7 @@ impl WriterCall {
     /// Like [`error`](Self::error), for a failure that ends the writer.
     pub(crate) fn failed(self, error: SinkError) -> RuntimeError {
         metrics::send_error();
-        self.error(of_writer(error))
+        self.error(of_writer(error)) // `of_writer` makes a wrong file permission or path permanent.
     }
 }
 

@@ -88,9 +88,10 @@ impl DynSinkBuilder {
             }
         }
         let inspector = Inspector::new(self).await?;
-        let found = inspector.glance(client).await?;
+        let found = inspector.glance(client).await?; // Reads only the state. `holder` is a process that may run it.
         // Without a coordinator, a copy with another destination shares nothing with the running one.
         let may_be_clone = has_coordinator && found.holder.is_some();
+        // That owner runs on this host, and its claim was copied here from another destination.
         if may_be_clone && let Some(owner) = inspector.owner_of_original(client).await? {
             let destination = self.sink.capabilities().described().join(", ");
             return Err(RuntimeError::Setup(Cause::new(format!(

@@ -1,4 +1,6 @@
-//! Finishes the transactions of earlier owners, as [`plan`](crate::commit::rules::plan) says.
+//! Finishes the transactions of earlier owners, as [`plan`](crate::commit::rules::plan) says. The steps `Commit` and
+//! `Abort` first decide the transaction. `Apply` and `Remove` only publish or discard one that is decided. A *repair*
+//! is an operator's command that resolves a difference from the destination.
 
 use std::collections::{BTreeMap, BTreeSet};
 

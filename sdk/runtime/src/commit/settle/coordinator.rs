@@ -83,7 +83,8 @@ impl Decisions for Coordinator {
         self.api.with_deadline(end).keep_alive(client, id, epoch).await.map(drop)
     }
 
-    /// The request has no deadline: it is repeated until the coordinator returns the outcome.
+    /// The request has no deadline: it is repeated until the coordinator returns the outcome. First, `confirm` checks
+    /// that this process is the only writer, and that the destination has the last published commit.
     async fn commit(
         &self,
         claim: &WriterClaim,

@@ -35,7 +35,7 @@ pub(super) struct WorkerOpen<'a> {
 impl WorkerOpen<'_> {
     pub(super) async fn run(mut self) -> Result<Opened> {
         for element in self.named {
-            self.coordinator.expect_store(&element.store)?;
+            self.coordinator.expect_store(&element.store)?; // The coordinator's database must be the snapshot's.
         }
         let client = self.name.client(self.worker.slot())?;
         self.check_before_fencing(&client).await?;
@@ -64,8 +64,9 @@ impl WorkerOpen<'_> {
             Err(RuntimeError::Coordinator(ApiError::StoreChanged { .. } | ApiError::Rejected(_))) => return Ok(()),
             findings => findings?,
         };
-        check_restore(&self.recovery.rules, &findings)?;
+        check_restore(&self.recovery.rules, &findings)?; // A *rewind* restores a checkpoint older than the output.
         let named: Vec<_> = self.named.iter().map(|one| ((one.txn_id, one.client.clone()), one.checkpoint)).collect();
+        // Rejects a checkpoint of another sink, or one from before an earlier rewind.
         check_history(&self.recovery.rules, self.name, &named, &findings)
     }
 
@@ -93,7 +94,7 @@ impl WorkerOpen<'_> {
         // With the epochs raised, this second listing misses no transaction of an earlier owner.
         let findings = self.survey(&self.coordinator).await?;
         match self.recovery.recover(&mut clients, self.named, findings).await? {
-            Finished::Done => Ok(Some(clients.swap_remove(0))),
+            Finished::Done => Ok(Some(clients.swap_remove(0))), // The worker's own client is the first.
             Finished::ReadAgain => Ok(None),
         }
     }

@@ -1,7 +1,8 @@
 //! A takeover with head records, which replaces the coordinator's `open` request. `rules/heads.rs` lists its steps.
 //!
 //! It takes the claim and fences the sink together with the epoch, because it can read the last commit only after that.
-//! So recovery's later calls for those two steps have nothing to do.
+//! So recovery's later calls for those two steps have nothing to do. A *head* is a record in the destination with an
+//! epoch and the last commit. `NO_STORE` marks the claims and commits of a job without a coordinator.
 
 use std::{sync::Arc, time::Duration};
 
@@ -59,7 +60,7 @@ impl Takeover<'_> {
         let Self { destination, limit, .. } = *self;
         let opener = self.settings.opener.as_ref();
         let condition = opener.map_or(Condition::Always, |opener| opener.condition());
-        let reader = self.context.reader(&client);
+        let reader = self.context.reader(&client); // Reaches the records before this process has a claim.
         if reader.records.is_incomplete() {
             let why = "the sink stores no claims, so it cannot keep a job's state; use state_dir or a coordinator";
             return Err(RuntimeError::Setup(Cause::new(why)));
@@ -112,7 +113,7 @@ impl Takeover<'_> {
             unfinished: found.unfinished(&client)?,
             owner: Owner { client, slot: Slot::new(0), epoch, pending },
             newest: last,
-            floors: staged.iter().copied().chain(last).collect(),
+            floors: staged.iter().copied().chain(last).collect(), // New ids must be greater than these.
             abandoned: staged.into_iter().filter(|txn| Some(*txn) != last).collect(),
             last_committed: found.last,
         })
@@ -168,7 +169,7 @@ impl Takeover<'_> {
     /// record, and its staged data may be decided.
     async fn has_coordinated_writer(&self, reader: &WriterClaim, found: &Recorded) -> Result<bool> {
         let accepted = Lineage::after_last(found.last.as_ref())?.accepted.max(self.settings.accepted_through);
-        let known = found.last_txn().max(accepted);
+        let known = found.last_txn().max(accepted); // An operator has accepted all commits up to `accepted`.
         for key in found.lists.iter().flat_map(|records| &records.0) {
             let is_coordinated = match *key {
                 Key::Commit(txn) if Some(txn) > known => {

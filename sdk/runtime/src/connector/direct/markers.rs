@@ -170,7 +170,7 @@ impl<S: DirectSink> Markers<S> {
     ) -> Result<(), SinkError> {
         let deferred = self.local(client, |local| local.deferred.clone());
         next.change_claims(&deferred);
-        let value = next.revise()?;
+        let value = next.revise()?; // Draws a new revision id, so that every write changes the marker.
         let marker = Marker { key: client.as_str(), previous: Some(previous), value: &value, positions };
         self.sink.commit(transaction, marker).await?;
         self.local(client, |local| {

@@ -1,4 +1,4 @@
-//! The source trait without its types.
+//! The source trait without its types. `Source`, `SourceHooks` and `SourceRecordHooks` document the methods.
 
 use std::{ops::Range, sync::Arc};
 

@@ -1,8 +1,6 @@
 //! Applies the decisions of half messages (commit or abort) to the sink, and acknowledges them to the coordinator.
 //!
-//! A *half message*, as in RocketMQ, is staged in a sink before a local database transaction, and is published only if
-//! that commits. Each process of the sending service is an *instance*, and together they form a *group*. An instance
-//! applies the decisions of its own messages:
+//! Each process of the sending service is an *instance*, and applies the decisions of its own messages:
 //!
 //! 1. A decision enters the queue (`queue.rs`). It comes from the application's `commit` or `rollback`, from recovery
 //!    after a restart, or from polling the coordinator.
@@ -44,8 +42,6 @@ pub(super) struct DecidedMessage {
 }
 
 impl<S: TwoPhaseSink> Instance<S> {
-    /// Queues the decision of one of this instance's own messages.
-    ///
     /// `called_at` is where the queue ended when the application called `commit`. The message waits only for the
     /// commits before that position. It is `None` if the decision has another source. See [`ApplyQueue::push`].
     pub(super) fn enqueue_decision(&self, message: DecidedMessage, called_at: Option<QueuePosition>) {
@@ -58,7 +54,6 @@ impl<S: TwoPhaseSink> Instance<S> {
         let mut queue_changes = self.apply_queue.subscribe();
         let mut running = JoinSet::new();
         let error = loop {
-            // `send_if_modified` gives mutable access to the queue in the `watch` channel.
             self.apply_queue.send_if_modified(|queue| {
                 while running.len() < MAX_CONCURRENT_TASKS
                     && let Some(message) = queue.start_next()
@@ -137,7 +132,6 @@ impl<S: TwoPhaseSink> Instance<S> {
     /// was new or repeated, and `None` for an abort.
     async fn apply_to_sink(&self, message: &DecidedMessage) -> Result<Option<Committed>, HalfError> {
         let DecidedMessage { id, outcome, epoch, payload } = message;
-        // `Concurrent` informs the sink that several commits run at once, and may be repeated in any order.
         let txn = TxnContext::new(id.client.clone(), id.txn_id, *epoch).with_commit_order(CommitOrder::Concurrent);
         let handle = payload.as_ref().map(decode_payload::<S>).transpose()?.flatten();
         let delays = self.coordinator.retry_delays();
@@ -206,12 +200,10 @@ impl<S: TwoPhaseSink> Instance<S> {
                 let message = DecidedMessage { id, outcome, epoch: self.epoch, payload: decision.payload };
                 self.enqueue_decision(message, None);
             }
-            // Another instance applies its own messages. `takeover.rs` steps in if it stalls.
             Some(_) => {}
         }
     }
 
-    /// Repeats a request until the coordinator responds, with success or with an error.
     async fn retry_until_response<T, F>(&self, request: impl Fn() -> F) -> Result<T, ApiError>
     where
         F: Future<Output = Result<T, ApiError>>,
@@ -230,7 +222,6 @@ impl<S: TwoPhaseSink> Instance<S> {
     }
 }
 
-/// Decodes the sink's handle from a transaction's payload. Returns `None` if the payload has no handle.
 fn decode_payload<S: TwoPhaseSink>(payload: &Payload) -> Result<Option<S::Handle>, HalfError> {
     let unreadable = |error: crate::commit::RuntimeError| HalfError::Handle { why: error.to_string() };
     let envelope = Envelope::from_payload(payload).map_err(unreadable)?;

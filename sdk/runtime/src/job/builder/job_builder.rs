@@ -51,6 +51,7 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
         let sink = Box::new(|context: &SinkContext| {
             let context = SinkContext { has_large_records, ..context.clone() };
             let sink = sink.into_sink(&context)?;
+            // `inline` is the transform as one plain function. With it, a source can encode whole blocks for the sink.
             let block_format = inline
                 .zip(sink.record_hooks().and_then(SinkRecordHooks::block_format))
                 .map(|(inline, format)| inline.into_format(format));

@@ -36,7 +36,7 @@ pub(in crate::job) async fn check_required_position(job: &Definition) -> Result<
     // Until a switch is complete, the earlier coordinator or sink has the position.
     let builder = boxed(builder.before_switch(&job.name)).await?.unwrap_or(builder);
     let inspector = boxed(Inspector::new(&builder)).await?;
-    let found = inspector.glance(&job.name).await?;
+    let found = inspector.glance(&job.name).await?; // Unlike `inspect`, it does not compare the state with the output.
     if has_position(&found) {
         return Ok(());
     }
@@ -63,6 +63,7 @@ pub(in crate::job) async fn check_rows(
     client: &ClientName,
 ) -> Result<(), JobError> {
     let builder = job.sink_builder(None);
+    // `starts_on_rows` means that the table has rows, and nothing shows that this client has run.
     if job.settings.requires_position.is_some() || !builder.starts_on_rows(client).await? {
         return Ok(());
     }

@@ -141,7 +141,6 @@ impl Operator {
         Ok(())
     }
 
-    /// Gives every part its own position, the leads last.
     pub(super) async fn store_own_positions(
         &mut self,
         inspector: &Inspector,

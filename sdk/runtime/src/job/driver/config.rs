@@ -48,7 +48,7 @@ pub(in crate::job) struct JobConfig {
     pub(in crate::job) allowance: Option<Arc<Allowance>>,
     pub(in crate::job) replay_buffer_bytes: usize,
     pub(in crate::job) budget: DeadLetterBudget,
-    pub(in crate::job) siblings: Siblings,
+    pub(in crate::job) siblings: Siblings, // Counts the inputs of the job's other splits, for the budget.
     /// Otherwise timers fire only at the end of the input, so that a test does not depend on the time.
     pub(in crate::job) has_periodic_ticks: bool,
     pub(in crate::job) state_store: Option<Arc<dyn StateStore>>,
@@ -146,7 +146,7 @@ impl JobConfig {
         self.sink_batch_records.filter(|_| self.has_default_sizes).unwrap_or(self.batch_records).max(1)
     }
 
-    /// Whether a rehearsal may cut the source's transactions to find a rejected record.
+    /// Whether a *rehearsal*, a trial run of `skip`, may cut the source's transactions to find a rejected record.
     pub(super) fn ignores_boundaries(&self) -> bool {
         self.rehearsal().is_some_and(|rehearsal| rehearsal.ignores_boundaries)
     }

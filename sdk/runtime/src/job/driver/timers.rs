@@ -94,10 +94,10 @@ impl Attempt<'_> {
         let find_letters = self.plan.traits.find_letters;
         let (written, _) = measure(self.checkpoints.sink().sink(), find_letters, &records);
         let letter = find_letters(&records).pop().map(|(_, letter)| letter.clone());
-        let saved = self.checkpoints.save_state_first().await?;
+        let saved = self.checkpoints.save_state_first().await?; // Only if a direct transaction is about to begin.
         match self.stage_timer_output(records).await {
             Ok(()) => {
-                let rejected = count as u64 - written.records_out;
+                let rejected = count as u64 - written.records_out; // `measure` does not count dead letters.
                 self.commit(Totals { rejected, ..written }, self.rejects.status().recent, saved).await?;
                 self.rejects.committed_timer(letter, rejected);
                 Ok(())

@@ -61,8 +61,8 @@ pub(super) struct Tally {
 pub(super) enum Load {
     /// The job has accepted something before, or cannot wait for more input.
     Established,
-    First,
-    FirstAndComplete,
+    First,            // It has accepted nothing yet, and can wait for more input.
+    FirstAndComplete, // It has accepted nothing yet, and the input has ended.
 }
 
 #[derive(Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Applies the dead-letter budget to each topic, and recognizes a burst in one partition.
+//! Applies the dead-letter budget to each topic, and recognizes a burst in one partition, which is tolerated longer.
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 

@@ -200,7 +200,7 @@ impl JobStore {
     fn published<'a>(&'a self, client: &'a ClientName) -> BoxFuture<'a, Result<PublishedPosition<Vec<u8>>, JobError>> {
         boxed(async move {
             let inspector = self.inspector().await?;
-            let (newest, claimed_by) = inspector.traces(client).await?;
+            let (newest, claimed_by) = inspector.traces(client).await?; // `newest` is the last commit record.
             let mut found = PublishedPosition { position: None, claimed_by, problem: None };
             if newest.is_none() {
                 return Ok(found);
@@ -227,7 +227,7 @@ impl JobStore {
         })
     }
 
-    /// Skips the comparison for a client that has never had output.
+    /// Compares the client's state with the destination, unless the client has never had output.
     fn inspect<'a>(&'a self, client: &'a ClientName) -> BoxFuture<'a, Result<Inspection, JobError>> {
         boxed(async move {
             let inspector = self.inspector().await?;
@@ -235,7 +235,7 @@ impl JobStore {
             if found.lineage.previous.is_some() || !inspector.lacks_records(client).await? {
                 found = inspector.inspect(client).await?;
             }
-            self.splits.has_opened.store(true, Relaxed);
+            self.splits.has_opened.store(true, Relaxed); // From here on, the job retries temporary errors.
             Ok(found)
         })
     }

@@ -1,4 +1,6 @@
-//! The steps that wrap other steps. When a later step retries an input, they produce that input again (`retry.rs`).
+//! The steps that wrap other steps. When a later step retries an input, they produce that input again (`retry.rs`). The
+//! later step requests it through `Refetch`, whose `None` means that it cannot be produced. `counts` has the number of
+//! outputs of each input, and `failures` the inputs that were rejected.
 
 use std::time::SystemTime;
 
@@ -166,6 +168,7 @@ impl<J: Send, I: Send> Refetch<I> for Subset<'_, J, I> {
     }
 }
 
+/// Applies a step to the `Ok` inputs, and passes each `Err` through in its place.
 pub(super) struct PassErrors<I, O>(pub(super) Step<I, O>);
 
 #[async_trait]

@@ -147,7 +147,6 @@ impl<R> MemorySink<R> {
 }
 
 impl<R: Send + 'static> MemorySink<R> {
-    /// Runs the effect of a call between the hooks.
     async fn call<T: Send>(
         &self,
         call: SinkCall<'_>,

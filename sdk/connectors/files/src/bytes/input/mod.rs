@@ -1,5 +1,5 @@
 //! [`Input`], the buffered text of a file from which every format reads. To *take* bytes is to consume them, which
-//! advances the position and its checksum.
+//! advances the position and its checksum. A *replay* reads taken text again, and must find the same records.
 
 mod binary;
 mod first_line;
@@ -71,10 +71,10 @@ pub(crate) struct MalformedHeader {
 
 #[derive(Debug)]
 pub(crate) struct Input {
-    facts: Arc<FileFacts>,
+    facts: Arc<FileFacts>, // The path, the CSV header and a checksum of the start, which dead letters carry.
     /// Has the content, if the path is the URL of an object.
     download: Option<Arc<Scratch>>,
-    file_start: FileStart,
+    file_start: FileStart, // Collects the first bytes for that checksum.
     file: Content,
     /// The offset at which the file is taken to end, in order to repeat an earlier read.
     limit: Option<u64>,
@@ -139,7 +139,7 @@ impl Input {
             malformed_header: None,
             is_rereading: false,
         };
-        input.start_line()?;
+        input.start_line()?; // Buffers the first chunk, and skips a byte order mark.
         Ok(input)
     }
 
@@ -183,6 +183,7 @@ impl Input {
         self.taken.length >= self.length() && !self.is_truncated()
     }
 
+    /// Whether a decoded or binary file cannot be read to its end, as when it is incomplete.
     pub(crate) fn is_truncated(&self) -> bool {
         self.file.is_truncated()
     }
@@ -310,6 +311,7 @@ impl Input {
             let known_length = self.file.length();
             let allowed = self.limit.map_or(wanted, |limit| limit.saturating_sub(offset).min(wanted as u64) as usize);
             let read = self.file.read(offset, allowed, &mut self.buffer).map_err(failed(&self.facts.path))?;
+            // The bytes that were read must be unchanged on disk. The check of a growing file may wait for its end.
             if !self.file.is_intact(read < allowed, self.options.follow).map_err(failed(&self.facts.path))? {
                 return Err(self.changed(self.position()));
             }

@@ -55,6 +55,7 @@ async fn list(
         }
         // The marker of a folder is empty.
         let Some(name) = object.key.strip_prefix(&prefix).filter(|_| object.size > 0) else { return true };
+        // The job must not read its own output.
         if settings.own.contains_object(&url, name) {
             return true;
         }
@@ -66,6 +67,7 @@ async fn list(
         }
         objects.len() <= MAX_BUCKET_OBJECTS
     };
+    // `list` calls `visit` until that returns `false`. It returns the keys that it has no metadata for, such as `a//b`.
     for key in bucket.list(folder, &mut visit).await? {
         if !key.strip_prefix(&prefix).is_some_and(|name| selection.selects_file(&plain_name(name))) {
             continue;

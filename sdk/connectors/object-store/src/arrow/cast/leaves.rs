@@ -34,7 +34,7 @@ pub(super) fn cast(array: &ArrayRef, field: &Field, wanted: &DataType, path: &st
     let found = array.data_type();
     let origin = Origin::of(field);
     let is_uuid = field.extension_type_name() == Some("arrow.uuid");
-    let is_untyped = matches!(origin, Some(Origin::Partition | Origin::ParentDirectory));
+    let is_untyped = matches!(origin, Some(Origin::Partition | Origin::ParentDirectory)); // From a `name=value` folder.
     Some(match (found, wanted) {
         (Decimal128(precision, _), _) if found == wanted => {
             let valid = array.as_primitive::<Decimal128Type>().validate_decimal_precision(*precision);
@@ -140,7 +140,7 @@ impl Clock {
         }
     }
 
-    /// INT96 does not say whether it has a zone, so it also fills a column without one.
+    /// An `Instant` has a zone, and a `Local` timestamp has none. INT96 does not say, so it fills either column.
     fn converts_to(self, other: Self, is_int96: bool) -> bool {
         match (self.kind, other.kind) {
             (Some(Kind::Date), Some(Kind::Local)) | (Some(Kind::Local), Some(Kind::Date)) => true,

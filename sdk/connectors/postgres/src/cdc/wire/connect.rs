@@ -31,7 +31,7 @@ const SERVER: &str = "SELECT pg_postmaster_start_time()::text, session_user::tex
 
 impl Connection {
     /// Connects to the server of `control`. The driver has chosen it among the URL's hosts, and has already reported
-    /// mistakes in credentials and certificates.
+    /// mistakes in credentials and certificates. The start time identifies that server.
     pub(in crate::cdc) async fn open(database: &Database, control: &Session) -> Result<Self, Cause> {
         let server = control.query_typed_one("identify the server", SERVER, &[]).await?;
         let started: &str = server.try_get(0).map_err(Cause::new)?;
@@ -74,6 +74,7 @@ impl Connection {
             if error.to_string().contains("unsupported startup parameter") {
                 return Cause::new(format!("{error}; the URL leads to a pooler, use the database's direct URL"));
             }
+            // A rotating password has worked before, so the server or the password has probably just changed.
             if database.may_be_rotating() && is_login_rejected(&error) {
                 return Cause::temporary(error.to_string());
             }

@@ -69,7 +69,6 @@ fn is_str_pointer<T: ?Sized>() -> bool {
     is_type::<T, Box<str>>() || is_type::<T, Arc<str>>() || is_type::<T, Rc<str>>()
 }
 
-/// Implements serializer methods that reject their value.
 macro_rules! unexpected {
     ($found:expr => $output:ty: $($method:ident($($argument:ty),*)),*) => {
         $(fn $method(self, $(_: $argument),*) -> Result<$output, Problem> { Err(Problem::Unexpected($found)) })*

@@ -1,5 +1,9 @@
-//! Upserts, deletes and inserts that ignore existing keys. A statement takes a batch as one array per column.
-//! `Targets` plans a `Keyed` once for each target: the SQL that writes its rows, and the SQL that runs around that.
+//! Upserts, deletes and inserts that ignore existing keys. A statement takes a batch as one array per column. `Targets`
+//! plans a `Keyed` once for each target: the SQL that writes its rows, and the SQL that runs around that.
+//!
+//! In the SQL, `t` is the table, and `u` is the batch with the columns `c0`, `c1` and so on and the row number `n`.
+//! With a *version* column, an older row never replaces a newer one. `Deleted` remembers the versions of deleted keys,
+//! and the *guard* locks the batch's keys there. A *placeholder* keeps a column's stored value (`table.kept`).
 
 mod audit;
 mod checks;
@@ -79,7 +83,7 @@ pub(super) struct Keyed {
     /// The same statement for parameters in their columns' binary formats.
     typed: Option<(String, Vec<Wire>)>,
     batching: Batching,
-    pub(super) audit: Option<Audit>,
+    pub(super) audit: Option<Audit>, // Detects rows that a BEFORE trigger has skipped, if the table has one.
     /// Precedes the statements of a table with versions, with the same rows.
     pub(super) guard: Option<String>,
     /// Follows the guard of an upsert, and returns the rows that a remembered delete supersedes.

@@ -15,7 +15,7 @@ pub(super) struct Model {
     pub(super) tables: BTreeMap<u64, TargetTable>,
     pub(super) types: BTreeMap<String, TargetType>,
     pub(super) schemas: BTreeSet<String>,
-    pub(super) prerequisites: BTreeSet<String>,
+    pub(super) prerequisites: BTreeSet<String>, // The needed extensions, collations and functions that exist.
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -25,7 +25,7 @@ pub(super) struct TargetTable {
     pub(super) parents: Vec<u64>,
     pub(super) is_partition: bool,
     pub(super) partition_key: String,
-    pub(super) bound: String,
+    pub(super) bound: String, // A partition's bound.
     pub(super) columns: Vec<TargetColumn>,
     pub(super) rules: Vec<Constraint>,
     pub(super) dependents: Vec<Dependent>,
@@ -79,7 +79,7 @@ pub(super) struct Constraint {
 
 #[derive(Debug, Clone, Default, Deserialize)]
 pub(super) struct TargetType {
-    pub(super) basis: String,
+    pub(super) basis: String, // `typtype`, followed by a domain's base type or a range's subtype.
     pub(super) labels: Vec<String>,
     pub(super) fields: Vec<(String, String)>,
 }

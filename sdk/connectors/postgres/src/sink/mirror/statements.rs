@@ -1,5 +1,5 @@
 //! The statements that apply a table's net changes. An update's row has the stored key, the new values, and a mask with
-//! `u` for each unchanged value.
+//! `u` for each unchanged value. In the SQL, `batch` is the relation `u`, with the columns `c0`, `c1` and so on.
 
 use crate::sink::{
     columns::{Column, list},
@@ -16,7 +16,8 @@ pub(super) struct Layout<'a> {
     pub(super) key: Vec<&'a Column>,
     /// Columns that the source does not supply.
     pub(super) extra: Vec<&'a Column>,
-    /// Gives the condition for the rows that changes may touch, with a prefix for its columns.
+    /// Gives the condition for the rows that changes may touch, with a prefix for its columns. It excludes the
+    /// partitions that are copied again, because their copy already includes the changes.
     pub(super) outside_copy: &'a dyn Fn(&str) -> Option<String>,
 }
 

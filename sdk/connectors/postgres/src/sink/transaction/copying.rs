@@ -1,4 +1,6 @@
-//! Appends rows by COPY, in binary format where their values allow it.
+//! Appends rows by COPY, in binary format where their values allow it. *Wires* are the binary formats of a table's
+//! columns. With a `stage_id`, rows go as text to a staging table instead, and `moves` records the order in which they
+//! are moved to their tables.
 
 use std::io::Write as _;
 

@@ -34,7 +34,6 @@ const READ_BYTES: usize = 1024 * 1024;
 
 #[derive(Default)]
 struct LoadedLane {
-    /// The position of its last frame, or `None` if it is empty.
     head: Option<Position>,
     state: LaneState,
 }
@@ -81,7 +80,6 @@ impl NatsLog {
         // them. It keeps the lane's fence: the epoch below which the client's writers are rejected.
         for (name, lane) in &lanes {
             let (LaneName::Client(_), Some(head)) = (name, lane.head) else { continue };
-            // `base` is the lane's last frame before the cut. The purge removes the frames before it.
             let Some(base) = self.last_frame(name, Some(cut.min(head.next()))).await? else { continue };
             self.write_note(&Note::Base { at: base.at, fence: lane.state.fence() }).await?;
             // Nothing precedes position 1, and some releases of NATS take that `seq` to mean all messages.
@@ -105,8 +103,6 @@ impl NatsLog {
         let mut trim = Trim::new(lanes.keys().cloned(), keep_from);
         loop {
             match trim.step() {
-                // In an ordinary trim, a lane that agrees to the cut appends a snapshot. Here the response is computed
-                // from the loaded state instead.
                 TrimStep::Send(name, request) => {
                     let (Some(lane), LaneRequest::Trim(below)) = (lanes.get(&name), request) else {
                         return Err(stream_changed_error());
@@ -117,7 +113,6 @@ impl NatsLog {
                     };
                     trim.handle_response(&response);
                 }
-                // `Trim` looks for unread commit markers, and moves the cut before their transactions.
                 TrimStep::Read(from) => {
                     let frames = self.read(from, None, READ_BYTES, Duration::from_secs(1)).await?;
                     if frames.is_empty() {
@@ -130,7 +125,6 @@ impl NatsLog {
         }
     }
 
-    /// Returns the positions of a lane's last frame and of its newest snapshot.
     async fn head_and_snapshot(&self, name: &LaneName) -> Result<(Option<Position>, Option<Position>), SinkError> {
         let Some((at, bytes)) = self.last(name).await? else { return Ok((None, None)) };
         let frame = decode_frame(&bytes, at)?;

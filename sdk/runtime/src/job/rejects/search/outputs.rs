@@ -3,6 +3,8 @@
 //! One input may close a window and emit the totals of many others, so only the rejected total may become a dead
 //! letter. Once the search has found the input, it finds the outputs, and puts their letters in their places. A second
 //! call may emit them in another order, as from a `HashMap`, so they are found again whenever the transform runs again.
+//! A *group* describes one input's outputs, which are in `slots` unless the sink has consumed them (`is_present`).
+//! `output_type` is set for a stateful job, and `firing` if the only input is a timer's call.
 
 use std::{collections::VecDeque, ops::Range, sync::Arc};
 
@@ -107,7 +109,7 @@ impl<C: Checkpoints> Search<'_, C> {
         may_postpone: bool,
     ) -> Result<VecDeque<usize>, Interrupt> {
         let may_postpone = may_postpone && !self.checkpoints.sink().sink().capabilities().is_ordered;
-        let mut stride = Stride::new();
+        let mut stride = Stride::new(); // The number of outputs per call, which adapts to rejections.
         let mut postponed = VecDeque::new();
         while let Some(&first) = queue.front() {
             self.report_progress();

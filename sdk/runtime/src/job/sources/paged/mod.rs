@@ -324,7 +324,7 @@ where
 
     async fn seek(&mut self, position: Option<&PagedPosition<C>>) -> Result<(), Cause> {
         let start = position.cloned().unwrap_or_else(|| PagedPosition::at(self.start.clone()));
-        let part = start.part;
+        let part = start.part; // Set if the position lies inside a page.
         self.position = start.with_part(None);
         self.splitter.seek(part.map(|part| (self.position.clone(), part)));
         self.commits_start = position.is_none() && self.start.is_some();
@@ -343,6 +343,7 @@ where
             return Ok(self.end_or_idle());
         }
         if !self.cache.has_unread() {
+            // `after_commit` makes the job commit the records that it has read before it handles the error.
             let page = self.fetch_next().await.map_err(Cause::after_commit)?;
             self.check_for_cycle(&page).map_err(Cause::after_commit)?;
             self.count_empty_pages(&page);
