@@ -115,7 +115,7 @@ impl Logical {
             DateTime::from_timestamp(value.div_euclid(count), nanos.try_into().ok()?)
         };
         let mut infinities = INFINITIES.into_iter().chain(MICRO_INFINITIES);
-        if let Some((_, text)) = infinities.find(|(number, _)| *number == value && self.is_local()) {
+        if let Some((_, text)) = infinities.find(|(number, _)| *number == value && self.can_be_infinite()) {
             return Some(text.to_owned());
         }
         Some(match self {
@@ -129,14 +129,14 @@ impl Logical {
         })
     }
 
-    const fn is_local(self) -> bool {
+    const fn can_be_infinite(self) -> bool {
         matches!(self, Self::LocalTimestamp(1000 | 1_000_000))
     }
 
     /// `None` if the text is invalid. A time is cut to this type's precision.
     pub(super) fn parse_number(self, text: &str) -> Option<i64> {
         let parts = |time: NaiveDateTime| (time.and_utc().timestamp(), time.nanosecond());
-        if let Some((number, _)) = INFINITIES.into_iter().find(|(_, name)| *name == text && self.is_local()) {
+        if let Some((number, _)) = INFINITIES.into_iter().find(|(_, name)| *name == text && self.can_be_infinite()) {
             return Some(number);
         }
         let (count, (seconds, nanos)) = match self {

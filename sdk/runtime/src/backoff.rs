@@ -30,7 +30,6 @@ impl Default for RetryDelays {
 }
 
 impl RetryDelays {
-    /// Returns the jittered delay that follows `retries` earlier retries.
     pub(crate) fn delay_after(self, retries: u32) -> Duration {
         jittered(self.without_jitter(retries))
     }
@@ -55,15 +54,12 @@ impl RetryDelays {
     }
 }
 
-/// Multiplies `delay` by a random factor from 0.5 to 1.5.
-///
 /// It uses the same random source as transaction ids, which a simulation can seed. The `backoff` crate's own generator
 /// reads from the kernel directly, and would make simulations unrepeatable.
 pub(crate) fn jittered(delay: Duration) -> Duration {
     delay.mul_f64(0.5 + f64::from(random_u32()) / f64::from(u32::MAX))
 }
 
-/// When to stop retrying.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum RetryLimit {
     /// Never. This is for calls that carry out a decision, such as a commit.
@@ -92,7 +88,6 @@ impl RetryLimit {
 pub(crate) enum AttemptResult<T, E> {
     /// The attempt has succeeded, or has failed with an error that must not be retried.
     Done(Result<T, E>),
-    /// The attempt has failed, and must be retried.
     Retry {
         /// The minimum delay, if the server has requested one.
         after: Option<Duration>,
@@ -101,9 +96,7 @@ pub(crate) enum AttemptResult<T, E> {
 }
 
 pub(crate) enum RetryError<E> {
-    /// An attempt has failed with an error that must not be retried.
     Failed(E),
-    /// The [`RetryLimit`] was reached.
     DeadlineExceeded {
         attempts: u64,
         /// The failure of the last attempt.
@@ -150,7 +143,6 @@ impl Retrier {
         Self { call, delays, backoff: None, limit, attempts: 0 }
     }
 
-    /// Logs the end of the outage, if an earlier attempt has failed.
     pub(crate) fn log_recovery(&self) {
         if self.attempts > 0 {
             tracing::warn!(call = self.call, attempts = self.attempts + 1, "call succeeded; the outage is over");

@@ -137,7 +137,6 @@ impl StoreIdentity {
 }
 
 impl Load {
-    /// Returns whether both loads have the same count but different nonces. A missing nonce conflicts with nothing.
     fn has_conflicting_nonce(&self, other: &Self) -> bool {
         self.loads == other.loads && self.nonce.zip(other.nonce).is_some_and(|(ours, theirs)| ours != theirs)
     }

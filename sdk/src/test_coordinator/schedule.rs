@@ -46,7 +46,6 @@ impl Until {
     }
 }
 
-/// Each fault has its name and its description.
 const FAULTS: [(Fault, &str, &str); 12] = [
     (Fault::Crash(When::Before), "crash-before", "the process crashes before it arrives"),
     (Fault::Crash(When::After), "crash-after", "it takes effect, and the process crashes before the response"),

@@ -3,9 +3,6 @@
 //! It resolves one transaction, or with `--prefix` all matching PREPARED transactions. The operator confirms a preview
 //! first (`confirm.rs`). The real request names the previewed state in `if_state`, so the coordinator rejects it if the
 //! transaction has moved to another state in the meantime.
-//!
-//! A transaction is identified by its id and its *client*, the name under which its job runs, like Kafka's
-//! `transactional.id`.
 
 use ratified_protocol::{Escaped, ResolveRequest, StuckItem, Txn};
 use ratified_runtime::{ClientName, CoordinatorApi, TxnId, TxnState};
@@ -55,7 +52,6 @@ fn known_state(txn: &Txn) -> Result<TxnState, Failure> {
     })
 }
 
-/// Formats the transaction's new state, and the next step if participants, such as sinks, have yet to apply it.
 fn format_resolved(txn: &Txn) -> String {
     let unacknowledged = txn.participants.iter().flatten().filter(|participant| !participant.acked);
     let pending_names: Vec<_> = unacknowledged.map(|participant| participant.name.to_string()).collect();
@@ -94,7 +90,6 @@ async fn resolve_matching(
         return Err(Failure::new(Exit::Rejected, message));
     }
 
-    // Preview the effects, have the operator confirm them once for all transactions, and then send the real requests.
     request.if_state = Some(TxnState::Prepared);
     let effects = preview_effects(api, &matching.items, &request).await?;
     let effect_lines: String = effects.iter().map(|effect| format!("  {}\n", Escaped(effect))).collect();
@@ -108,7 +103,6 @@ async fn resolve_matching(
     resolve_each(api, printer, &matching.items, &request).await
 }
 
-/// Sends a dry run for each transaction, and returns the distinct effects.
 async fn preview_effects(
     api: &CoordinatorApi,
     items: &[StuckItem],

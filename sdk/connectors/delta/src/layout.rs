@@ -38,8 +38,8 @@ pub(crate) struct DeltaLayout {
     file_columns: Vec<usize>,
     partition_columns: Vec<usize>,
     file_bytes: Option<u64>,
-    constraints: Constraints,
-    pub(crate) stored: StoredLayout,
+    constraints: Constraints,        // The table's SQL conditions, which every row must meet.
+    pub(crate) stored: StoredLayout, // Saved with the staged files, so the commit can check the table against it.
 }
 
 impl DeltaLayout {

@@ -132,7 +132,8 @@ impl Memory {
     }
 }
 
-/// What this process has done to the state store since it last [pinned](crate::pins) it.
+/// What this process has done to the state store since it last [pinned](crate::pins) it. A pin is a copy that the table
+/// refers to, so that the removal of orphan files spares it.
 #[derive(Default)]
 pub(crate) struct SharedPinState(Mutex<PinState>);
 

@@ -84,7 +84,8 @@ impl Storage {
         Ok(Self { store, local, root, url, options, bulk: Arc::default(), is_vended: false })
     }
 
-    /// Declares that the options hold temporary credentials, which each load of the table renews.
+    /// Declares that the options hold temporary credentials, which each load of the table renews. Their expiry is then
+    /// a temporary error.
     ///
     /// # Errors
     /// An option is invalid.
@@ -337,6 +338,7 @@ fn s3_builder(bucket: &str, options: &[(String, String)]) -> Result<AmazonS3Buil
     let is_http = all.iter().any(|(key, value)| matches!(key, Endpoint | S3Endpoint) && value.starts_with("http://"));
     let builder = AmazonS3Builder::new()
         .with_client_options(ClientOptions::new().with_timeout(REQUEST_TIMEOUT).with_allow_http(is_http))
+        // S3 can report a failed copy in the body of a response with status 200. This layer checks that body.
         .with_http_connector(ConfirmingConnector)
         // Some compatible stores lack DeleteObjects, and all have DeleteObject.
         .with_disable_bulk_delete(true)

@@ -125,7 +125,7 @@ pub(super) trait Backend: Send + Sync + 'static {
     /// The client's claim records. They are in the staging area, which readers already skip.
     fn claims(&self, client: &ClientName) -> Claims;
 
-    fn with_state_store(&self, capabilities: Capabilities) -> Capabilities;
+    fn with_state_store(&self, capabilities: Capabilities) -> Capabilities; // Lets a job keep its state in this store.
 }
 
 #[async_trait]

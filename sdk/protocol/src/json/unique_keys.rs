@@ -64,7 +64,6 @@ impl<'de> Deserialize<'de> for Strict {
     }
 }
 
-/// Builds a `Value` as `serde_json` does, except that it rejects duplicate keys and stops at [`MAX_COST`].
 #[derive(Clone, Copy)]
 struct StrictVisitor<'a> {
     /// The cost of the outermost value so far.

@@ -1,10 +1,6 @@
 //! The id of a coordinator's store, with its load count. Each response carries it.
 //!
-//! The *store* is the coordinator's database. Its UUID is called the *cluster id*, even on a single node. In a cluster,
-//! the store is divided into partitions, each owned by one coordinator at a time.
-//!
-//! A *load* is one start of a coordinator on the store, or one new owner of a partition. The load count is like a Raft
-//! term: it only grows, so a client that sees it decrease knows that the store was rolled back.
+//! A store's UUID is its *cluster id*, even on a single node. In a cluster, each partition has one owner at a time.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -113,7 +109,6 @@ impl FromStr for StoreId {
     }
 }
 
-/// Parses `<partition>:<loads>`.
 fn parse_partition_loads(text: &str) -> Option<(u16, u64)> {
     let (partition, count) = text.split_once(':')?;
     Some((partition.parse().ok()?, count.parse().ok()?))

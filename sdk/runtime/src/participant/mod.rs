@@ -102,7 +102,6 @@ impl<S: TwoPhaseSink> fmt::Debug for Participant<S> {
 /// A call of this marks a step at which a crash test can kill the process.
 type Observer = Arc<dyn Fn(ParticipantPoint) + Send + Sync>;
 
-/// The state that a `Participant`, its branches and its background task share.
 struct Shared<S: TwoPhaseSink> {
     name: ParticipantName,
     sink: S,
@@ -122,9 +121,7 @@ struct Shared<S: TwoPhaseSink> {
 
 #[derive(Debug, Clone, Default)]
 struct Progress {
-    /// The error that stopped the participant, or `None` while it runs.
     error: Option<ParticipantError>,
-    /// The number of transactions in `Shared::joined`.
     pending: usize,
 }
 
@@ -158,8 +155,7 @@ impl<S: TwoPhaseSink> Participant<S> {
             if let Some(error) = error {
                 return error;
             }
-            // The wait cannot fail, because `self` keeps the channel open.
-            let _ = progress.changed().await;
+            let _ = progress.changed().await; // This cannot fail, because `self` keeps the channel open.
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Kills: a child process runs the sink and gets SIGKILL, and the test's own process recovers.
+//! Kills: a child process runs the sink and gets SIGKILL, and the test's own process recovers. The child runs the same
+//! test. There, `Launcher::enter` returns `None` for earlier checks, and runs the assigned trial until the kill.
 
 mod child;
 mod launcher;

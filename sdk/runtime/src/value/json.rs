@@ -1,6 +1,7 @@
 //! Deserializes JSON without rounding numbers.
 //!
 //! `serde_json` does the parsing. This module hands it one value at a time, and so sees the text of each number.
+//! With the feature `arbitrary_precision`, a `Value` or a `Number` keeps all digits, which `keeps_digits` detects.
 
 use serde::de::{
     Deserialize, DeserializeSeed, Deserializer, EnumAccess, Error as _, Expected, IgnoredAny, MapAccess, SeqAccess,
@@ -70,7 +71,7 @@ fn is_integer(text: &str) -> bool {
 #[derive(Debug, Clone, Copy)]
 pub struct Json<'de, 'n> {
     text: &'de str,
-    numbers: &'n LongNumbers,
+    numbers: &'n LongNumbers, // Chooses text or float for each long number whose target type is hidden.
     depth: u8,
 }
 
@@ -111,7 +112,7 @@ impl<'de, 'n> Json<'de, 'n> {
         if (is_integer(self.text) && self.text != "-0") || keeps_digits::<V>() {
             return self.parser().deserialize_any(visitor);
         }
-        // Under `arbitrary_precision`, `deserialize_any` would pass a float as a map.
+        // An `f64` keeps this number. Under `arbitrary_precision`, `deserialize_any` would pass it as a map.
         if is_float(self.text) {
             return self.parser().deserialize_f64(visitor);
         }

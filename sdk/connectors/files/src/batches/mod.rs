@@ -63,7 +63,8 @@ pub trait BatchFormat: Send + Sync + 'static {
     fn memory_bytes(&self, batch: &Self::Batch) -> usize;
 }
 
-/// Converts a block's `rows` up to the first invalid one, to one batch or to one each. Also returns their number.
+/// Converts a block's `rows` up to the first invalid one, and also returns their number. They form one batch. Without
+/// `is_batched` each is a batch of its own, as when the job searches for a rejected row.
 pub(super) fn convert_block<F: BatchFormat>(
     format: &F,
     block: &Block<'_>,

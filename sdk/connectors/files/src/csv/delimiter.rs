@@ -2,7 +2,8 @@
 //!
 //! Each delimiter gives one *reading* of the first rows, and the best reading wins. That can be wrong, because values
 //! often contain lists such as `Action|Crime|Drama`: split at `|`, such a file looks like a *title* row above a wider
-//! table. If a second reading is plausible too, the choice carries a *doubt*, which stops a job before the first row.
+//! table. If a second reading is plausible too, the choice carries a *doubt*, which stops a job before the first row. A
+//! cell is *typed* if it is a number, a date or another kind of value that a column name rarely is.
 
 use std::cmp::{Ordering, Reverse};
 
@@ -244,7 +245,8 @@ impl<'a> Reading<'a> {
             is_mostly(self.body, column, |cell| infer::kind(cell).is_some_and(|kind| Some(kind) != infer::kind(name)))
         });
         let has_only_words = names().all(|(_, name)| !name.contains(|c: char| c.is_ascii_digit() || c == '@'));
-        is_above_values || (title.is_apart_from(header) && has_only_words && self.full_rows() == self.table.len())
+        let follows_blank_line = title.is_apart_from(header);
+        is_above_values || (follows_blank_line && has_only_words && self.full_rows() == self.table.len())
     }
 
     fn has_column_of(&self, is_value: fn(&str) -> bool) -> bool {

@@ -1,4 +1,5 @@
-//! Lists, opens and compares the files of a directory. Blocks.
+//! Lists, opens and compares the files of a directory. Blocks. A *tag* is a 32-bit hash. `settings.own` describes the
+//! job: its own files, which listings omit, and whether its sink is idempotent, so that repeats are harmless.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -86,6 +87,7 @@ impl<T: Send + 'static> Files<T> {
             let found = Found { relative, ..Found::new(name, &metadata, self.settings.settle_time(), is_selected) };
             seen.extend(known.map(|known| known.name));
             diff.total_bytes += if is_selected || known.is_some() { found.size } else { 0 };
+            // An `incomplete` stamp marks a file that needs another visit once it has settled.
             let is_settling = known.is_some_and(|known| known.stamp == incomplete(found.stamp) && found.is_fresh);
             diff.is_settling |= is_settling;
             match known {
@@ -100,7 +102,7 @@ impl<T: Send + 'static> Files<T> {
         self.selection.list(&self.settings.own, is_wanted, compare)?;
         diff.absent = match self.settings.only {
             None => finished.absent(&seen),
-            Some(_) => self.former_forms(&diff.changed, finished),
+            Some(_) => self.former_forms(&diff.changed, finished), // `only` lists just the named files.
         };
         diff.absent.sort_unstable_by_key(|entry| (entry.traits.modified, entry.name));
         Ok(diff)
@@ -247,6 +249,7 @@ impl<T: Send + 'static> Files<T> {
         if rotated::has_log_extension(&file.name) {
             return Ok(false);
         }
+        // The sample has the checksums of some early records of the old file.
         old.traits.sample.is_in(self.open(&file.name, file.is_fresh)?.input())
     }
 

@@ -3,7 +3,9 @@
 //!
 //! A file has *departed* if it was read, and its name is gone or has other content. Its *successor* is its renamed,
 //! copied or compressed form, which must be read from the old position instead of from its start. A *deferred* file is
-//! left out of this plan, and considered again in the next. An *archive* is a compressed file.
+//! left out of this plan, and considered again in the next. An *archive* is a compressed file. A departed file's
+//! *replacement* is the file that has its name at present. A new file is *claimed* once it is a successor. `kin` lists
+//! the logs of which a file may be a generation, and `Kinship::Named` means that its name alone shows that.
 
 use std::{
     cell::LazyCell,
@@ -165,6 +167,7 @@ impl Planner {
         for file in &diff.changed {
             let Some(entry) = finished.get(&file.name) else { continue };
             let is_same = file.is_file_of(&entry);
+            // If nothing of a log was read, no checksum would reveal that it was copied and truncated.
             let is_overwritten = is_same && (file.is_unread_log(&entry) || self.overwritten.contains(&file.name));
             let is_redelivered =
                 files.settings.on_rewrite == OnRewrite::ReadAgain && file.traits.modified != entry.traits.modified;
@@ -426,7 +429,7 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
 
     /// Returns whether to visit a changed file, and adds the entries that must precede its visit.
     fn prepare_visit(&mut self, file: &Found, freed: &HashSet<u128>) -> bool {
-        let last = self.finished.last(&file.name);
+        let last = self.finished.last(&file.name); // Unlike `get`, this also finds a file that is gone.
         let gone = last.filter(|last| last.state == State::Gone || freed.contains(&last.name));
         let is_successor = self.new_files.claimed.contains(&*file.name);
         let is_input = file.is_selected || is_successor || (last.is_some() && gone.is_none());

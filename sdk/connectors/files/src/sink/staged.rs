@@ -38,11 +38,9 @@ pub(super) struct StagedFiles {
 #[derive(Default)]
 struct StagedFile {
     path: PathBuf,
-    /// `None` for a file beyond `MAX_OPEN_FILES`, which is reopened for each use.
     file: Option<Arc<File>>,
     bytes: u64,
     hasher: crc32fast::Hasher,
-    /// The file's length when the last background sync started.
     bytes_at_last_sync: u64,
     background_sync: Option<thread::JoinHandle<io::Result<()>>>,
 }
@@ -94,7 +92,6 @@ impl StagedFiles {
         staged.append(bytes).map_err(at("write", &path))
     }
 
-    /// Syncs every file, and then the directories that hold them. Returns the files with their lengths and checksums.
     pub(super) fn seal(mut self, disk: &Disk) -> Result<Vec<Part>, FileError> {
         for (part, staged) in &mut self.by_name {
             let name = part.to_string();
@@ -163,7 +160,6 @@ impl StagedFile {
     }
 }
 
-/// Returns the metadata of the open file. Fails if `path` no longer refers to that file.
 fn metadata_if_still_at(file: &File, path: &Path) -> io::Result<Metadata> {
     let opened = file.metadata()?;
     let at_path = fs::symlink_metadata(path)?;

@@ -221,7 +221,7 @@ impl<T: Serialize> KafkaTypedWriter<T> {
             Some(encode) => encode(value, out)?,
             None => {
                 json_line(value, out).map_err(SinkError::invalid_record)?;
-                out.pop();
+                out.pop(); // Removes the line end.
                 key.is_none() || out.get(start..) != Some(b"null")
             }
         };
@@ -269,7 +269,7 @@ impl<T: Serialize + Send + 'static> WriterRecordHooks for KafkaTypedWriter<T> {
     ) -> Result<(), SinkError> {
         match self.encode(values) {
             Ok(records) => self.writer.write(txn, handle, records).await,
-            Err(error) => self.writer.fail(txn, error),
+            Err(error) => self.writer.fail(txn, error), // Fails the open transaction too.
         }
     }
 

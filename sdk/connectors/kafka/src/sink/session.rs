@@ -3,6 +3,8 @@
 //! A session takes the producer that has fenced the owner's other producers, and the commit marker that was read
 //! afterwards. Any other commit must fence the session first, so the session need not read that marker again.
 //! The producer is on loan from the committer's `Link` for that owner. A dropped session returns it as the *spare*.
+//! Kafka can miss an abort in a partition, and a later commit would then publish those rows. A partition is *clear*
+//! once a check has ruled that out. Otherwise a *repair* aborts again, and rewrites the new rows.
 
 use std::{
     collections::BTreeMap,
@@ -53,7 +55,7 @@ pub(super) struct Route {
 struct KafkaTxn {
     began: Instant,
     marker: Option<Marker>,
-    /// All its rows, while a partition may need a repair (see `repair`), which aborts them and writes them again.
+    /// All its rows, for a repair. It is kept only while some partition is not clear.
     copy: Option<RowCopy>,
 }
 
@@ -226,11 +228,11 @@ impl Session {
         let rows = state.producer.take_row_offsets();
         let is_check_due = state.checked_at.elapsed() >= CHECK_EVERY;
         if reports_loss && (is_check_due || !state.marker.outputs.is_continued_by(&rows)) {
-            state.check(&self.settings, &self.reader)?;
+            state.check(&self.settings, &self.reader)?; // Fails if a topic was recreated or truncated.
         }
         let mut marker = state.marker.with(txn.txn_id).pruning(&self.obsolete_aborts).direct();
         if txn.record.is_some() {
-            marker = marker.beside_slots();
+            marker = marker.beside_slots(); // The commit record goes under one of a few reused keys, the *slots*.
         }
         let loss = marker.outputs.record(&self.reader, rows)?;
         if reports_loss && let Some(loss) = loss {
@@ -243,7 +245,7 @@ impl Session {
         let offset = sent.map_err(|error| self.fail(error))?;
         let offset = offset.ok_or_else(|| SinkError::indeterminate("Kafka did not report the offset of a marker"))?;
         let state = self.state.as_mut().ok_or_else(closed)?;
-        state.producer.check_coordinator()?;
+        state.producer.check_coordinator()?; // After two moves of Kafka's coordinator, a commit could miss rows.
         let earlier_end = mem::replace(&mut state.markers_end, offset);
         if reports_loss && offset < earlier_end {
             return Err(markers_lost(&self.settings));
@@ -274,8 +276,8 @@ impl Session {
             return Err(self.explain_expiry(indeterminate_error("commit the Kafka transaction", &error)));
         }
         state.marker = marker;
-        state.markers_end += 1;
-        self.is_unusable = state.producer.needs_new_epoch();
+        state.markers_end += 1; // It was the marker's offset, and moves past that record.
+        self.is_unusable = state.producer.needs_new_epoch(); // A late `EndTxn` could end its next transaction.
         let age = self.age();
         let configured = self.settings.transaction_timeout;
         self.open_txn = None;
@@ -320,6 +322,7 @@ impl Session {
         }
         let fact = format!("a Kafka transaction was open for {age:.1?}, longer than its timeout of {timeout:.1?}");
         let max_timeout = self.layout.max_timeout;
+        // `expired` raises the timeout after repeated expiries, and returns whether another attempt can succeed.
         if self.owners.expiries(&self.owner, |expiries| expiries.expired(age, timeout, max_timeout)) {
             return SinkError::indeterminate(format!("{fact}: {error}"));
         }

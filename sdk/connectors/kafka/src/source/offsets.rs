@@ -66,7 +66,7 @@ pub(crate) fn parse_offsets(text: &str) -> Result<BTreeMap<Partition, i64>, Stri
 
 /// The offsets of other consumers that are ahead of the job, unless the operator has overridden them.
 pub(super) fn foreign_ahead(offsets: &Committed, position: &KafkaPosition) -> BTreeMap<i32, i64> {
-    let is_source = position.origin.split.is_fixed();
+    let is_source = position.origin.split.is_fixed(); // A `KafkaGroup` has no fixed split.
     let mut ahead = BTreeMap::new();
     for (&partition, offset) in offsets {
         // A `KafkaSource` and a `KafkaGroup` have separate positions, so each is another consumer to the other.

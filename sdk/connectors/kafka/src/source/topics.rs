@@ -64,7 +64,7 @@ impl KafkaPosition {
         self.topic(topic)?.schemas.clone()
     }
 
-    /// `None` if no topic records it.
+    /// How the job has read Avro into a `serde_json::Value`. `None` if no topic records that.
     pub(crate) fn values(&self) -> Option<Values> {
         self.by_topic().iter().filter_map(|topic| Some(topic.schemas.as_ref()?.values)).max()
     }
@@ -97,6 +97,7 @@ impl fmt::Display for KafkaPosition {
         if self.moved_to.is_some() {
             write!(f, "{} ", self.origin.topic)?;
         }
+        // In a `KafkaGroup`, another partition, the *lead*, may commit this one's offset.
         if let Some((topic, number)) = self.lead() {
             write!(f, "in the position of {topic}-{number}, since ")?;
         }

@@ -26,7 +26,7 @@ pub(super) struct Conversion {
     pub(super) is_mismatch: Cell<bool>,
     /// `None` for a file, where an unknown field is like any other difference from the schema.
     pub(super) unknown_fields: Option<UnknownFields>,
-    pub(super) has_defaults: bool,
+    pub(super) has_defaults: bool, // Some column of the schema has a default value.
 }
 
 impl Conversion {
@@ -105,6 +105,7 @@ impl<T: Serialize + ?Sized> Serialize for Checked<'_, &T> {
     #[inline]
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let serializer = self.column.check(serializer);
+        // This detects a `serde_json::Number` under `arbitrary_precision`, and serializes it as a plain number.
         match JsonNumber::of(self.inner) {
             Some(number) => number.serialize(serializer),
             None => self.inner.serialize(serializer),
@@ -143,6 +144,7 @@ impl<'a, S: Serializer> Serializer for Checked<'a, S> {
     fn serialize_i128(self, value: i128) -> Result<S::Ok, S::Error> {
         if let Some(temporal) = Temporal::of(self.column.data_type()) {
             let units = temporal.count(value).map_err(|remedy| self.column.invalid::<S::Error>(value, &remedy))?;
+            // If the user has declared no unit, a time near 1970 shows that the integer probably counts a larger one.
             if temporal.is_near_1970(units)
                 && let Some(remedy) = self.column.field.metadata().get(UNDECLARED_UNIT)
             {

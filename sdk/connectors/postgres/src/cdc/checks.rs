@@ -1,4 +1,6 @@
-//! Requirements on the server and the published tables. Each error gives the statement that fixes it.
+//! Requirements on the server and the published tables. Each error gives the statement that fixes it. The publication
+//! `needs_identity` if it publishes updates or deletes, and `takes_new_tables` if it is of all tables or of a schema.
+//! With `whole_rows`, the user requires that no update omits a large value.
 
 use std::collections::BTreeSet;
 
@@ -95,7 +97,8 @@ pub(super) fn check_tables(catalog: &Catalog, settings: &Settings) -> Result<(),
         }
         if catalog.needs_identity {
             // A partition does not inherit its replica identity. An update that does omit a value still stops the job.
-            check_identity(catalog, table, settings.whole_rows && table.parent == 0)?;
+            let is_partition = table.parent != 0;
+            check_identity(catalog, table, settings.whole_rows && !is_partition)?;
             if let Err(advice) = check_identity(catalog, table, settings.whole_rows) {
                 tracing::warn!(advice, "an update of this partition may stop the job");
             }

@@ -79,7 +79,8 @@ const MAX_READ_BYTES: usize = 2 * 1024 * 1024;
 impl From<Failure> for Cause {
     fn from(failure: Failure) -> Self {
         let text = failure.to_string();
-        if failure.certainty().is_some() { Self::temporary(text) } else { Self::new(text) }
+        let is_temporary = failure.certainty().is_some();
+        if is_temporary { Self::temporary(text) } else { Self::new(text) }
     }
 }
 

@@ -1,7 +1,9 @@
 //! Prepares a span: the stretch of the stream that takes a job past DDL, with the tables that it must copy again.
 //!
 //! The stream does not show where DDL happened, so a span has all transactions from the position to a moment after it.
-//! `stream` runs a `SpanBuilder` in the background, and then reads the span.
+//! `stream` runs a `SpanBuilder` in the background, and then reads the span. A *review* compares the catalog with the
+//! span's start. Its *findings* are tables that are `Removed`, have a `NewFile`, or are `Incomplete` because the stream
+//! lacks rows or values. An `Incomplete` table must be copied.
 //!
 //! A mirror commits a span as a whole. Its copied rows come first, and replace their tables' changes. Any other job
 //! gets every change and then the copy. It may checkpoint between the transactions, at positions that still have the
@@ -57,14 +59,14 @@ impl Reread {
 }
 
 pub(super) struct Span {
-    /// The state at the span's start.
+    /// The state at the span's start. Its `history` has the full table definitions, which only a mirror keeps.
     pub(super) baseline: Baseline,
     pub(super) catalog: Arc<Catalog>,
     /// The span has the transactions before `reading.flushed`.
     pub(super) reading: Reading,
     /// `reading` is that of a snapshot, and so sees all those transactions.
     pub(super) ends_at_snapshot: bool,
-    /// By published table, the rows that are sent again.
+    /// By published table, the rows that are sent again. A `New` table needs no copy, as the stream has all its rows.
     pub(super) scopes: BTreeMap<u32, Scope>,
     /// The tables whose new files a truncation may still explain.
     pub(super) unexplained: BTreeSet<u32>,
@@ -168,6 +170,7 @@ impl SpanBuilder {
         let review = Review { baseline: &self.baseline, catalog: &catalog, can_copy: true };
         let mut findings = review.findings(control, &self.settings).await?;
         if !self.settings.feeds_mirror() {
+            // A removed table stops the job until an operator accepts that change by its *token*.
             tokens::require_accepted(&self.settings, findings.iter().filter(|finding| finding.kind == Kind::Removed))?;
         } else if snapshot.is_some() {
             // With a snapshot at hand, a copy costs less than reading the span twice.
@@ -245,7 +248,7 @@ fn copy_scopes(review: &Review<'_>, findings: &[Finding], keeps_removed: bool) -
                 _ => !keeps_removed,
             };
             if old.is_unknown && !keeps_removed {
-                // It may have been a partition of any table.
+                // The history has only its OID, so it may have been a partition of any table.
                 let partitioned = catalog.published().filter(|table| table.is_partitioned);
                 scopes.extend(partitioned.map(|table| (table.oid, Scope::Whole)));
             } else if old.is_hidden() && has_stale_rows {

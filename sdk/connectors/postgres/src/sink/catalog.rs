@@ -87,6 +87,7 @@ impl Behaviour {
         if self.rejects_more_than_stage() || self.numbers_rows { None } else { self.violation.as_deref() }
     }
 
+    /// Whether the table can reject a row that its staging table has accepted.
     pub(super) fn rejects_more_than_stage(&self) -> bool {
         self.has_triggers
             || self.has_foreign_keys

@@ -214,7 +214,7 @@ async fn check_complete(
 
 fn with_remedy(failure: Failure, settings: &Settings, id: i64, parts: &[Part]) -> SinkError {
     if failure.certainty().is_some() {
-        return failure.into();
+        return failure.into(); // The failure is temporary, so the commit is retried.
     }
     let stages: BTreeSet<_> = parts.iter().map(|part| settings.own(&part.stage)).collect();
     let update = |stage| format!("UPDATE {stage} SET ratified_id = -{id} WHERE ratified_id = {id} AND <condition>");

@@ -31,6 +31,7 @@ pub(super) fn add(capabilities: Capabilities, settings: Arc<Settings>) -> Capabi
         .system_id(move || system_id(settings.clone()))
 }
 
+/// The clients that made these commits. `redrive` holds back the dead letters of other jobs in a shared table.
 async fn commit_owners(settings: Arc<Settings>, commits: Vec<TxnId>) -> Result<Vec<(TxnId, ClientName)>, SinkError> {
     const DOING: &str = "find the jobs of dead letters";
     let Connected { session, .. } = connect(&settings, COMMITTER).await?;
@@ -46,7 +47,8 @@ async fn commit_owners(settings: Arc<Settings>, commits: Vec<TxnId>) -> Result<V
     Ok(owners)
 }
 
-/// The records that a `SqlxSink` has for this client, if its marker table is in the search path and readable.
+/// The records that a `SqlxSink` has for this client, if its marker table is in the search path and readable. A job
+/// without a disk that last ran with that sink then stops, instead of starting over.
 async fn records_of_sqlx(settings: Arc<Settings>, client: ClientName) -> Result<Vec<(String, Vec<u8>)>, SinkError> {
     const DOING: &str = "look for the marker of an sqlx sink";
     let [is_readable, marker] = marker_queries("$1");

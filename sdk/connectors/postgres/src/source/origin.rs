@@ -35,7 +35,7 @@ pub(super) struct Tables {
     pub(super) oids: Vec<u32>,
     /// Changes with TRUNCATE or a swap, but also with VACUUM FULL or a new partition.
     pub(super) files: u64,
-    pub(super) roots: u64,
+    pub(super) roots: u64, // A digest of the OIDs of the topmost ancestors, which identifies the tables.
     /// Every transaction with an older 32-bit id has ended.
     pub(super) horizon: i64,
     pub(super) is_standby: bool,

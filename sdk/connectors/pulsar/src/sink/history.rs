@@ -66,7 +66,8 @@ impl Kind {
     }
 }
 
-/// A transaction that has stored its manifest, and so may have committed.
+/// A transaction that has stored its manifest, and so may have committed. Pulsar can drop a part of a commit. A later
+/// transaction then *repairs* it by writing that part again, and names it in `manifest.replaces`.
 #[derive(Debug, Clone)]
 pub(super) struct Attempt {
     pub(super) txn: TxnId,
@@ -85,7 +86,7 @@ pub(super) struct History {
     pub(super) read_to: EntryId,
     /// The last committed marker.
     pub(super) value: Option<String>,
-    pub(super) identity: Identity,
+    pub(super) identity: Identity, // From the last marker. It reveals an output partition that was recreated.
     /// The transactions that may still be open, in the order of their intents.
     pub(super) unresolved: Vec<(EntryId, TxnId)>,
     /// The transactions that have an intent after that of the last marker, whether or not they have ended.
@@ -116,6 +117,7 @@ impl History {
         self.attempts.iter().rev().filter(may_commit).cloned().collect()
     }
 
+    /// Drops an attempt that has its marker, and of which no part must be written again.
     pub(super) fn confirm(&mut self, txn: TxnId) {
         self.attempts.retain(|attempt| attempt.txn != txn);
     }

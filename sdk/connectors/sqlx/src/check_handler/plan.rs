@@ -79,6 +79,7 @@ pub(super) fn again(count: usize) -> Run {
 }
 
 /// Each run adds one difficulty to those before it, so the first run that differs identifies the mistake.
+/// `is_per_input` is set for a sink that commits each input alone, and `is_batch` for a handler that takes batches.
 pub(super) fn runs(count: usize, is_batch: bool, is_per_input: bool) -> Vec<Run> {
     let all = |size, suspect| commits(0..count, size, suspect);
     let restarted = |step| Step { writer: Writer::Restarted, ..step };

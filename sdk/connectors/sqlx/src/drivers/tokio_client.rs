@@ -87,7 +87,7 @@ impl TokioPostgres {
         let (client, task) = (self.connect)().await?;
         let handle =
             Handle::try_new(MutBorrow::new(client), async |client| client.borrow_mut().transaction().await).await?;
-        handle.borrow_dependent().batch_execute("COMMIT").await?;
+        handle.borrow_dependent().batch_execute("COMMIT").await?; // Ends the BEGIN, and keeps the `Handle`.
         Ok(Session { _task: task, handle })
     }
 }

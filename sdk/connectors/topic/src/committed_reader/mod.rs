@@ -45,19 +45,16 @@ use super::{
     log::{Log, ReadFrame, placeholder_frame},
 };
 
-/// How long a read of the log waits for a new frame.
 const READ_WAIT: Duration = Duration::from_millis(20);
 const READ_BYTES: usize = 1024 * 1024;
 /// How long `read` may scan frames that yield no messages before it returns to the job.
 const MAX_SCAN_TIME: Duration = Duration::from_millis(500);
-/// The interval between warnings that an ongoing transaction blocks the reader.
 const BLOCKED_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// The minimum interval between a named consumer's progress records while it has a backlog.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// The minimum interval between a named consumer's progress records while its reads find no messages.
 const IDLE_PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
-/// A read within this time after a large read skips the check for a replaced log, which costs an additional fetch. The
-/// reader is then catching up, and its throughput matters.
+/// A read this soon after a large one is catching up, so it saves the fetch that checks for a replaced log.
 const SKIP_CHECKSUM_WITHIN: Duration = Duration::from_millis(100);
 
 /// Reads committed messages in commit order or [log order](Self::order). A gap, or a replaced or restored log, is an
@@ -110,7 +107,6 @@ pub struct TopicReader {
     blocked_by: Option<(TxnId, Instant)>,
 }
 
-/// A named consumer's progress, and how much of it is recorded in the log.
 #[derive(Debug, Default)]
 struct Progress {
     /// The position after the last frame from which messages were delivered.
@@ -221,8 +217,6 @@ impl TopicReader {
         let frames = frames?;
         if let Some(anchor) = self.anchors.newest() {
             anchor.check_within_bounds(log, bounds).await?;
-            // The checksum costs a fetch, so it is checked only if there are new frames, and not during a run of large
-            // reads.
             let is_in_backlog = self.last_large_read.is_some_and(|at| at.elapsed() < SKIP_CHECKSUM_WITHIN);
             if !frames.is_empty() && !is_in_backlog {
                 anchor.check_checksum(log, bounds).await?;
@@ -366,8 +360,7 @@ impl Source for TopicReader {
         let gaps = position.map_or_else(|| Gaps::below(bounds.first), |position| position.gaps.clone());
         self.reader = Reader::new(self.order, cursor).skipping(gaps);
         self.chose_start = position.is_none();
-        // Passing no frames only checks that the cursor is not before the log's start, so a trimmed position fails
-        // here.
+        // Passing no frames only checks that the position was not trimmed.
         self.reader.read(bounds.first, Vec::new()).map_err(from_reader_error).map_err(into_source_cause)?;
         self.end = self.is_bounded.then_some(bounds.next);
         if is_first_or_earlier || stays_caught_up {
@@ -394,7 +387,6 @@ impl Source for TopicReader {
                     return Ok(Read::Records(messages));
                 }
                 next => {
-                    // If no frame is available, or the frames yield no messages for too long, return to the job.
                     let resume = self.fetch(&next).await?;
                     if resume == Resume::Later || started.elapsed() >= MAX_SCAN_TIME {
                         self.warn_if_blocked();
@@ -408,7 +400,6 @@ impl Source for TopicReader {
     }
 
     fn capabilities(&self) -> SourceCapabilities {
-        // Without a committed start, a restart would begin after whatever was trimmed meanwhile.
         SourceCapabilities::default().bounded(self.is_bounded).commits_start(self.chose_start)
     }
 

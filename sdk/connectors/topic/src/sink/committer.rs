@@ -1,5 +1,4 @@
-//! Appends commit and abort markers to a topic, fences a client's older epochs, and verifies that an earlier commit is
-//! still in the log.
+//! Appends commit and abort markers to a topic, fences a client's older epochs, and verifies earlier commits.
 
 use async_trait::async_trait;
 use ratified_protocol::{ClientName, Epoch, TxnId};
@@ -52,8 +51,7 @@ impl SinkCommitter for TopicCommitter {
         }
     }
 
-    /// Checks that a transaction that was committed earlier is still in the log, and so detects a restored or recreated
-    /// log.
+    /// Detects a restored or recreated log, by checking that an earlier commit is still in it.
     async fn verify_committed(&self, txn: &TxnContext, handle: Option<&TopicHandle>) -> Result<(), SinkError> {
         // There is nothing to check without a handle, for an empty transaction, or after a move to another topic.
         let Some(handle @ TopicHandle { staged: Some(Staged { prepared, .. }), .. }) = handle else { return Ok(()) };

@@ -1,7 +1,6 @@
 //! TLS for the SDK's connections, using rustls with the ring provider.
 //!
-//! [`Tls`] holds the paths of the PEM files. [`PemFiles`] holds their contents, and builds the rustls configuration.
-//! `transport.rs` rereads the files, and reconnects when they have changed.
+//! `transport.rs` rereads the PEM files, and reconnects when they have changed.
 
 use std::{
     fs, io,
@@ -45,11 +44,8 @@ pub fn install_tls_provider() {
 /// and are reloaded while the job runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tls {
-    /// The authorities that replace the system's.
     only: Option<PathBuf>,
-    /// The authorities that are trusted in addition.
     added: Option<PathBuf>,
-    /// The client's certificate chain and its private key.
     identity: Option<(PathBuf, PathBuf)>,
 }
 

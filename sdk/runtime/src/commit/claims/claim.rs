@@ -72,7 +72,7 @@ pub(crate) struct WriterClaim {
     pub(crate) is_required: bool,
     pub(crate) destination: Arc<Destination>,
     pub(super) authority: Arc<dyn Fencing>,
-    ledger: Mutex<Ledger>,
+    ledger: Mutex<Ledger>, // The transactions that this owner accounts for. Any other is another writer's.
     /// `false` while the claim is being taken, so that a cancelled attempt does not count.
     is_held: AtomicBool,
     /// Serializes taking and releasing the claim. `true` once it is released.
@@ -142,12 +142,12 @@ impl WriterClaim {
         serde_json::to_vec(&value).unwrap_or_default()
     }
 
-    /// Takes the claim, unless there is foreign data, which it returns.
+    /// Takes the claim, unless the destination has *foreign* data: transactions of another writer. It returns those.
     pub(crate) async fn take(&self, limit: RetryLimit) -> Result<Foreign> {
         let own = Key::Claim(self.id);
         if self.records.is_empty() {
             self.mark_held();
-            return Ok(Foreign::default());
+            return Ok(Foreign::default()); // A sink without a record store has nowhere to write a claim.
         }
         loop {
             self.yield_to_successor().await?;
@@ -188,7 +188,7 @@ impl WriterClaim {
             system: self.destination.system,
         };
         self.is_held.store(false, Ordering::SeqCst);
-        self.ledger().late_records.clear();
+        self.ledger().late_records.clear(); // They were harmless only while the claim was held.
         self.records.put(own, &serde_json::to_vec(&value).unwrap_or_default()).await?;
         let lists = self.records.list().await?;
         self.delete(&lists, |key| matches!(key, Key::Claim(_)) && key != own).await?;
@@ -249,6 +249,7 @@ impl WriterClaim {
         self.is_held.load(Ordering::SeqCst) && lists.iter().all(|records| records.has(Key::Claim(self.id)))
     }
 
+    /// A claim to which this one must yield: any other, except that of an earlier epoch of the same authority.
     pub(super) fn rival(&self, lists: &[Records]) -> Option<Claim> {
         lists.iter().flat_map(Records::claims).find(|other| other.rivals(self.id))
     }

@@ -52,7 +52,7 @@ use crate::{
 
 pub(crate) struct Recovery {
     pub(crate) context: OpenContext,
-    pub(crate) rules: RecoveryRules,
+    pub(crate) rules: RecoveryRules, // Where to resume: at a job's last commit, or at an engine's checkpoint.
     /// `false` in at-least-once mode, whose commits have no records.
     pub(crate) takes_claim: bool,
     pub(crate) check: DestinationCheck,
@@ -83,13 +83,14 @@ impl Recovery {
     }
 
     /// Recovers these clients. This process writes to the first. `named` has the transactions in an engine's snapshots.
+    /// `ReadAgain` means that a prepared transaction turned out to be committed, so the caller must open them again.
     pub(crate) async fn recover(
         &mut self,
         clients: &mut [Opened],
         named: &[SnapshotElement],
         mut findings: RecoveryInput,
     ) -> Result<Finished> {
-        check_restore(&self.rules, &findings)?;
+        check_restore(&self.rules, &findings)?; // Rejects an engine's checkpoint that is older than the output.
         self.check_unknown_data(clients, &mut findings).await?;
         let steps = plan(&self.rules, &findings)?;
         for (index, client) in clients.iter_mut().enumerate() {
@@ -97,7 +98,7 @@ impl Recovery {
                 return Ok(Finished::ReadAgain);
             }
         }
-        self.check.complete_last_commit(&self.context).await?;
+        self.check.complete_last_commit(&self.context).await?; // The destination may have it only in part.
 
         let last_commit = |found: &ClientProgress| Some((found.client.clone(), found.last_committed?));
         let last_committed: BTreeMap<ClientName, TxnId> = findings.clients.iter().filter_map(last_commit).collect();
@@ -177,7 +178,7 @@ impl Recovery {
         }
         context.authority.fence_sink(context, &opened.owner).await?;
         if is_claimed {
-            boxed(check_after_fence(context)).await?;
+            boxed(check_after_fence(context)).await?; // A direct commit may have landed before the fence.
         }
         if self.is_job() { boxed(settle_direct_commits(context, opened)).await } else { Ok(Finished::Done) }
     }

@@ -1,4 +1,6 @@
-//! Reads and writes the head records of a job without a coordinator. `rules/heads.rs` has their format and rules.
+//! Reads and writes the head records of a job without a coordinator. `rules/heads.rs` has their format and rules. A
+//! *head* holds the last commit, and its `token` identifies the process. It is *decided* if a listing after its write
+//! still has it, an earlier record of the same process and epoch, and no later epoch.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +29,7 @@ pub(crate) struct Recorded {
     pub(crate) lists: Vec<Records>,
     /// The process that wrote the newest head.
     pub(crate) owner: Option<String>,
-    pub(crate) targets: Vec<String>,
+    pub(crate) targets: Vec<String>, // The sink's targets, such as its tables, according to that head.
     /// The epoch and the checkpoint number of the newest head, or zeros if there is none.
     pub(crate) head_sequence: (u64, u64),
     pub(crate) last: Option<LastCommitted>,
@@ -165,7 +167,7 @@ impl HeadLog<'_> {
         Ok(settle(&claim.destination, limit, &claim.context(txn), payload).await? == Outcome::Committed)
     }
 
-    /// Writes a head, and removes the earlier ones once it is decided: if the listing that follows has no later epoch.
+    /// Writes a head, and removes the earlier ones once it is decided.
     pub(crate) async fn write_head(&self, token: u64, commit: Option<HeadCommit>) -> Result<()> {
         let (head, lists) = self.put_head(token, commit).await?;
         self.decide_head(head, &lists).await

@@ -84,6 +84,7 @@ impl Session {
         }
     }
 
+    /// With a claim, `Chain` also requires the commit's predecessor, and records the commit in the destination.
     pub(crate) async fn publish(&self, limit: RetryLimit, txn: &TxnContext, handle: &Handle) -> Result<Committed> {
         let how = match self.claim() {
             Some(claim) => boxed(Chain::new(&claim, limit).publish(txn, handle)).await?,

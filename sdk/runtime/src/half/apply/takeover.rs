@@ -89,7 +89,6 @@ impl<S: TwoPhaseSink> Instance<S> {
                 // Another instance has acknowledged this decision since it was listed.
                 break;
             };
-            // `Committed::Now` is a new commit, and `Committed::Already` one that the sink had already applied.
             let committed = self.apply(&message).await?;
             self.acknowledge(&message).await?;
             // Repeated commits at the start of the backlog are those that the sender applied but did not acknowledge.

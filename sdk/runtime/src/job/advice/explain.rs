@@ -1,4 +1,6 @@
-//! The message for an error that stops a job, with the commands that resolve it.
+//! The message for an error that stops a job, with the commands that resolve it. A `Stop` is a difference between the
+//! job and its destination or its input. `Facts` is what `diagnosis.rs` has found, such as whether the input since a
+//! commit is `Gone`. A `Line` is one remedy, and its kind decides which programs show it.
 
 use super::{
     conflicts,
@@ -48,7 +50,7 @@ pub(in crate::job) fn explain(error: &JobError, facts: &Facts) -> Message {
     if facts.lacks_relocate { message.without_relocate() } else { message }
 }
 
-/// The message for a job that disagrees with its destination or its input.
+/// The message for a `Stop`. `choose` picks its commands, and this function adds the other remedies.
 fn of_stop(error: &JobError, stop: Stop, facts: &Facts) -> Message {
     // The coordinator has lost the client, and the destination has no later commit to continue from.
     if matches!(error, JobError::Runtime(RuntimeError::NotRegistered { .. })) && facts.last_commit != LastCommit::Later
@@ -108,6 +110,7 @@ fn other_file(cause: &Cause, facts: &Facts) -> Option<String> {
 
 /// The message for an error that `skip`, `seek` or `accept` may resolve. `None` for any other.
 fn with_commands(error: &JobError) -> Option<Message> {
+    // `blamed` finds the input that has stopped the job. No command may pass one that `never_reject` has marked.
     if let Some(input) = blamed(error).filter(|input| input.letter.details.is_forbidden && !error.is_temporary()) {
         return Some(Message::new(input.letter.why_forbidden(), []));
     }

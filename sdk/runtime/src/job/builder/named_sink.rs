@@ -143,7 +143,7 @@ fn open(
     Box::pin(async move {
         let (client, sink) = configured.map_err(RuntimeError::Setup)?;
         let capabilities = sink.capabilities();
-        capabilities.services.join_job(&client);
+        capabilities.services.join_job(&client); // Gives the sink the job's name.
         if process.is_in_destination {
             check_directories(&capabilities, None, &process.durable_dirs).map_err(RuntimeError::Setup)?;
         }
@@ -153,6 +153,7 @@ fn open(
         }
         let (options, embedded) = process.start().await.map_err(|error| RuntimeError::Setup(Cause::new(error)))?;
         let JobSinkBuilder { authority, pending, mut settings, .. } = options;
+        // This creates the client only on proof of a first start, and reopens it only while it holds the epoch.
         settings.opener = Some(Arc::new(Ownership::new(Arc::default(), None)));
         let builder = DynSinkBuilder { sink, authority, pending, settings };
         match standby {

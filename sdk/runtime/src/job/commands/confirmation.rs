@@ -5,7 +5,8 @@
 //! 3. Take the job, and plan again.
 //! 4. Apply the plan if its effects are of the confirmed kind. Otherwise apply nothing.
 //!
-//! A job without copies that wait is stopped anyway, and `--yes` needs no person. These commands plan only once.
+//! A job without copies that wait is stopped anyway, and `--yes` needs no person. These commands plan only once. That
+//! is `Consent::Inline`. Step 1 is `Preview` as a dry run, and otherwise `Pending`. From step 3 on it is `Given`.
 
 use std::{mem, sync::atomic::Ordering};
 
@@ -61,7 +62,7 @@ impl Operator {
             };
             self.report = CommandReport::default();
             self.effects.clear();
-            parts = self.renewed(parts);
+            parts = self.renewed(parts); // Keeps their sources, and forgets their inspections.
             self.read_copies_again().await?;
         }
     }
@@ -114,7 +115,7 @@ impl Operator {
             }
             part.found.item = now.item;
         }
-        self.fence_leads(parts).await?;
+        self.fence_leads(parts).await?; // A *lead* is a part whose checkpoint also holds other parts' positions.
         self.report.is_applied = true;
         Ok(true)
     }

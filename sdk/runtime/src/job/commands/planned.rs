@@ -62,6 +62,7 @@ impl Move {
     }
 
     /// Makes the move also resolve the difference between the part and its destination, if there is one.
+    /// `repair_returning_to(None)` drops all unpublished commits, and `repair_keeping_pending` publishes them.
     pub(super) fn resolving(mut self, part: &Part, history: History) -> Self {
         let is_unfinished = part.found.pending > 0 || part.found.is_mid_commit;
         match (&part.found.problem, history) {
@@ -123,7 +124,8 @@ impl Operator {
         self.plan_move(part, command, relocation, History::Keep).await.map(Some)
     }
 
-    /// Encodes a source's new position, together with the transform's state that belongs to it.
+    /// Encodes a source's new position, together with the transform's state that belongs to it. A relocation
+    /// `is_unordered` if the source cannot compare it with the committed position, as with an opaque cursor.
     pub(super) async fn plan_move(
         &mut self,
         part: &mut Part,
@@ -185,6 +187,7 @@ fn would_count_twice(effect: &str, is_unordered: bool) -> JobError {
 
 /// For a preview: the committed input after `from` that cannot be read again. Empty if there is none.
 pub(super) async fn describe_gone_input(part: &mut Part, from: Option<&Position>) -> String {
+    // `reached` is the position of a commit that only the destination knows. The part's state is then *behind*.
     let committed = part.reached.clone().map_or_else(|| part.position(), |reached| Ok(Some(reached)));
     let has_input = !matches!(committed, Ok(None)) || part.is_behind();
     let has_other_input = from.is_none() && part.found.lineage.has_other_input();

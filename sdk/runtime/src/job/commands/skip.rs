@@ -1,7 +1,9 @@
 //! `skip`: runs the ordinary driver without committing to find what stops the job, and then again to skip it.
 //!
 //! A run that commits nothing is a *rehearsal*. `Permissions` lists the inputs that a run may skip, which makes them
-//! dead letters. Each rehearsal that fails adds its input to the list, until one succeeds.
+//! dead letters. Each rehearsal that fails adds its input to the list, until one succeeds. `failures_from` instead
+//! allows the first failure from an input on, and all others before the next boundary. A source can repeat its input
+//! `after_restart` if it can seek, and `in_parts` if it has no transactions that a checkpoint could split.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -65,7 +67,7 @@ impl Operator {
         }
         let mut skips = Vec::new();
         for part in &mut *parts {
-            self.check_problem(part).await?;
+            self.check_problem(part).await?; // Fails if the part disagrees with its destination.
             let skip = match self.plan_once(inspector, part).await {
                 Err(JobError::Source(error)) if !error.is_temporary() && !error.is_lost() => {
                     let past_file = self.plan_past(part, "skip", Relocate::PastFailure).await?;
@@ -85,7 +87,7 @@ impl Operator {
         if !self.confirm(inspector, parts).await? {
             return Ok(());
         }
-        self.store_own_positions(inspector, parts).await?;
+        self.store_own_positions(inspector, parts).await?; // One part's checkpoint may hold those of others.
         for (part, skip) in parts.iter_mut().zip(skips) {
             match skip {
                 Some(Skip::File(planned)) => self.apply(part, planned).await?,
@@ -260,7 +262,7 @@ impl Operator {
 
     /// Lends the part's source to a driver.
     async fn run(&mut self, part: &mut Part, allowance: Allowance, effect: &str) -> Result<Run, JobError> {
-        let builder = self.conditional(part, effect, None).await?;
+        let builder = self.conditional(part, effect, None).await?; // Opens the part only if it is unchanged.
         let missing = || JobError::Source(Cause::new("the source is still in use"));
         let mut source = part.source.take().ok_or_else(missing)?;
         let unreadable = allowance.permissions.inputs.iter().filter(|input| input.identity == Identity::Position);
@@ -295,7 +297,8 @@ async fn inspect_unmoved(inspector: &Inspector, part: &mut Part) -> Result<(), J
     Ok(())
 }
 
-/// A later input fails only if the run cannot end before it, as within one page.
+/// A later input fails only if the run cannot end before it, as within one page. `Identity::Position` marks an input
+/// that the source could not return.
 fn keep_skipped_before(permissions: &mut Permissions, input: &Blamed, skipped: &[DeadLetter]) {
     permissions.inputs.retain(|known| {
         known.ordinal < input.ordinal

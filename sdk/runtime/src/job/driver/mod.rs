@@ -64,9 +64,9 @@ pub(super) struct Driver {
     pub(super) stop: StopHandle,
     /// The next attempt starts with a checkpoint of one input, and doubles their size.
     pub(super) starts_slowly: bool,
-    pub(super) read_size: ReadSize,
-    pub(super) earlier_destination: Option<EarlierDestination>,
-    pub(super) witness: Option<Arc<Witness>>,
+    pub(super) read_size: ReadSize, // The size of the last read, from which the next attempt continues.
+    pub(super) earlier_destination: Option<EarlierDestination>, // Where the job wrote before, for its summary.
+    pub(super) witness: Option<Arc<Witness>>, // Notes commits beside the input, to reveal a restored destination.
     /// Set for a job that has no other splits.
     pub(super) is_whole_job: bool,
     /// `None` while the command `skip` runs the driver.
@@ -78,7 +78,7 @@ pub(super) struct Driver {
     lag_task: Option<OwnedTask>,
     source: SharedSource,
     transformation: Shared<Transformation>,
-    history: Shared<History>,
+    history: Shared<History>, // Each uncommitted input's number of outputs, to detect a transform's hidden state.
 }
 
 impl Driver {
@@ -125,7 +125,7 @@ impl Driver {
         {
             self.lag_task = Some(lag::start(probe, self.published.subscribe(), self.reporter.gauges.clone()));
         }
-        self.reporter.sink_work.begin();
+        self.reporter.sink_work.begin(); // After a failure, this start remains, and dates the outage.
         let runtime = self.sink.clone().open(self.client.clone()).await?;
         self.reporter.sink_work.end();
         self.reporter.opened(self.client.as_str(), &runtime);

@@ -1,4 +1,7 @@
-//! Applies the dead-letter budget to the open checkpoint.
+//! Applies the dead-letter budget to the open checkpoint. A job is in its *first load* until it has accepted an input.
+//! Committing only dead letters would then keep a corrected input from being loaded, so a checkpoint may wait for more.
+//! `siblings` adds the counts of the process's other splits. In a *burst*, the rejections are concentrated in one of
+//! several partitions. `RecentRejections` are the counts that carry over from earlier checkpoints.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -88,7 +91,7 @@ impl Rejects {
             if allowance.permissions.exceeds_budget
                 && (is_exceeded || !budget.is_over_share(tally.rejected, tally.inputs))
             {
-                allowance.note_budget(is_exceeded);
+                allowance.note_budget(is_exceeded); // `skip` ends once the job is within its budget again.
             }
             return Ok(Some(RecentRejections::default()));
         }

@@ -25,7 +25,7 @@ use crate::{
 pub(in crate::job) struct Control {
     job: Arc<Definition>,
     pub(super) health: Health,
-    pub(super) activity: Arc<Activity>,
+    pub(super) activity: Arc<Activity>, // When this process last committed, or since when it has been idle.
     replicas: OnceCell<Option<Replicas>>,
     view: Mutex<View>,
     /// Keeps a slow reading from replacing a newer one.
@@ -118,7 +118,7 @@ impl Control {
         let connect = || async {
             let replicas = self.job.replicas().await?;
             if let Some(replicas) = &replicas {
-                replicas.catch_up().await;
+                replicas.catch_up().await; // Runs the sinks' slow first reads, which have no deadline.
             }
             Ok(replicas)
         };
@@ -156,7 +156,7 @@ impl Control {
     /// progress.
     pub(super) fn note_stop(&self, stop: LastStop) -> u32 {
         self.resolve_stop();
-        self.activity.interrupted();
+        self.activity.interrupted(); // Idle time before the stop must not count as progress.
         self.update(|view| {
             let earlier = if view.flags.unresolved().is_some() { view.stops } else { 0 };
             view.stops = earlier.saturating_add(1);
@@ -185,7 +185,7 @@ impl Control {
 
     pub(super) async fn watch(&self) -> Infallible {
         if !self.job.settings.can_wait() {
-            return std::future::pending().await;
+            return std::future::pending().await; // A job that neither stands by nor parks follows no commands.
         }
         let timing = self.job.settings.standby_timing;
         let mut synced_at = Instant::now();

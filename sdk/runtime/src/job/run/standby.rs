@@ -1,4 +1,7 @@
 //! Performs the actions of a copy's [`Lifecycle`], and shows its state. `commit/standby` has the heartbeat protocol.
+//! `Lifecycle` is a state machine, which chooses each action from the `Observation` of the last. `Replicas` reads the
+//! heartbeats and claims of all copies. The job is *free* if none of those shows life. `glance` reads the job's stored
+//! state, without comparing it with the output.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -169,7 +172,7 @@ impl Standby<'_> {
             }
             Action::BeginTerm => {
                 if let Some(replicas) = &mut self.replicas {
-                    replicas.begin_term().await;
+                    replicas.begin_term().await; // Removes the heartbeats that the last reading found.
                 }
                 self.read_last_commit().await?
             }
@@ -177,6 +180,7 @@ impl Standby<'_> {
             Action::Prepare => boxed(self.prepare()).await?,
             Action::RunTurn { revocable_after } => {
                 let store = self.replicas.as_ref().map(Replicas::flags);
+                // The permit lets this copy run the job only until the next command.
                 let permit = store.zip(revocable_after).map(|(store, command)| Permit { store, command });
                 boxed(run_turn(splits, self.supervisor, permit)).await
             }

@@ -46,7 +46,7 @@ pub(super) struct Each<T> {
 #[async_trait]
 impl<I: Send + 'static, O, T: FnMut(I, &mut Vec<O>) -> Result<(), Cause> + Send> Apply<I, O> for Each<T> {
     async fn apply(&mut self, inputs: Vec<I>, _: &mut dyn Refetch<I>) -> Result<Emitted<O>, Failure> {
-        let mut breaker = Breaker::default();
+        let mut breaker = Breaker::default(); // During an outage, it fails the remaining calls without making them.
         for_each(inputs.into_iter(), self.is_retried, |input, emit| {
             breaker.check()?;
             breaker.note((self.transform)(input, emit))
@@ -60,7 +60,7 @@ pub(super) struct Pure<F>(pub(super) F);
 impl<I: Send + 'static, O, F: Fn(I) -> O + Send> Apply<I, O> for Pure<F> {
     async fn apply(&mut self, inputs: Vec<I>, _: &mut dyn Refetch<I>) -> Result<Emitted<O>, Failure> {
         let mut emitted = Emitted::with_capacity(0);
-        emitted.counts.push(1, inputs.len());
+        emitted.counts.push(1, inputs.len()); // Each input has exactly one output.
         let mut done = 0;
         let mapped = catch(|| inputs.into_iter().map(&self.0).inspect(|_| done += 1).collect());
         emitted.records = mapped.map_err(|cause| Failure { input: done, cause })?;
@@ -68,6 +68,7 @@ impl<I: Send + 'static, O, F: Fn(I) -> O + Send> Apply<I, O> for Pure<F> {
     }
 }
 
+/// A map whose function returns its input with each temporary error, so that a retry needs no second read.
 pub(super) struct Borrowing<F> {
     pub(super) map: F,
     pub(super) backoff: Backoff,

@@ -18,7 +18,7 @@ pub(super) enum Frame {
     Object(usize),
     /// Invalid JSON that spans lines, or shares its line with another object.
     Broken,
-    Incomplete,
+    Incomplete, // The text is only the start of the input, and more of it is needed to decide.
 }
 
 /// What follows an object, apart from blanks.
@@ -68,6 +68,7 @@ fn try_frame(text: Text<'_>, follows_object: bool) -> Result<Frame, Incomplete> 
     let Some(first_byte) = first_line.trim_ascii_start().first() else {
         return text.line_end(0).map(|_| Frame::Line);
     };
+    // `record_end` finds the end of the first value, if that is valid and precedes an object or a line end.
     if let Some(length) = text.record_end(0)? {
         let ends_line = *first_byte != b'{' || matches!(After::of(text.rest(length)), After::LineEnd(_));
         return Ok(if ends_line && length <= first_line.len() { Frame::Line } else { Frame::Object(length) });

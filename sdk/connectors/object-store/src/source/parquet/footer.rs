@@ -78,7 +78,7 @@ fn summarize(mut file: &File, may_be_incomplete: bool) -> io::Result<Option<RowS
 fn first_row(file: &File) -> Option<Vec<u32>> {
     let copy = file.try_clone().ok()?;
     let builder = decode(|| ParquetRecordBatchReaderBuilder::try_new(copy)).ok()?;
-    limits::check(file, builder.metadata(), DEFAULT_MAX_PAGE_BYTES).ok()?;
+    limits::check(file, builder.metadata(), DEFAULT_MAX_PAGE_BYTES).ok()?; // Rejects a file too large to decode.
     let mut reader = decode(|| {
         let roots = 0..builder.schema().fields().len().min(COMPARED_COLUMNS + ADDED_COLUMNS);
         let columns = ProjectionMask::roots(builder.parquet_schema(), roots);

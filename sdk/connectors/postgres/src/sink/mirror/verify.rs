@@ -87,7 +87,7 @@ impl MirrorSink {
     /// # Errors
     /// The job is stopped and has a backlog, or a database is unreachable.
     pub async fn verify(&self, mut progress: impl FnMut(&Comparison, usize) + Send) -> Result<Verification, Cause> {
-        let notes = self.notes().map_err(target_error)?;
+        let notes = self.notes().map_err(target_error)?; // Records in the target that carry requests to the job.
         let source = self.inspect_source().await?;
         let target = notes.connect().await?;
         let (catalog, filters) = match Box::pin(begin_with_job(&notes, &source, &target)).await? {
@@ -225,8 +225,8 @@ async fn compare(source: &Session, target: &Session, table: &Table, filter: &str
             Some(format!("both have {rows} rows, but some values are not the same"))
         }
         Ok(Some(_)) => None,
-        Err(failure) if failure.certainty().is_some() => return Err(failure.into()),
-        Err(failure) => Some(failure.to_string()),
+        Err(failure) if failure.certainty().is_some() => return Err(failure.into()), // It is temporary.
+        Err(failure) => Some(failure.to_string()), // A permanent failure, such as a missing table, is a difference.
     };
     Ok(Comparison { rows, is_compared: true, difference, ..skipped })
 }

@@ -24,7 +24,7 @@ const MAX_STATEMENTS: usize = 64;
 pub(in crate::sink) enum Attempt {
     /// The transaction is open and has its marker.
     Written {
-        method: Method,
+        method: Method, // How the transaction commits, for its handle.
         bytes: usize,
         checked: Checked,
     },
@@ -40,8 +40,8 @@ pub(in crate::sink) enum Attempt {
 pub(in crate::sink) struct Checked {
     txn_id: TxnId,
     connection: u64,
-    filled: FilledTables,
-    fingerprint: Fingerprint,
+    filled: FilledTables,     // The tables that have received rows.
+    fingerprint: Fingerprint, // Changes when a target table is altered.
 }
 
 impl Transaction {
@@ -56,7 +56,7 @@ impl Transaction {
         let buffered = self.buffer_small(encoder, records).await;
         let bytes = std::mem::take(&mut self.buffered_bytes);
         match (buffered, encoder.take_new_fields()) {
-            (Ok(true), None) => {}
+            (Ok(true), None) => {} // The rows are small, and no record has a new field that lacks a column.
             (Err(Fault { error: error @ SinkError::Retry { .. }, .. }), _) => return Ok(Attempt::NotBegun(error)),
             _ => return Ok(Attempt::Declined),
         }
@@ -120,8 +120,8 @@ impl Transaction {
             let turn = settings.is_keyed().then(|| settings.contention.await_turn(conn.session(), &keyed_tables));
             let start = join3(
                 conn.begin(settings, txn),
-                locks::announce(conn.session(), targets, txn),
-                OptionFuture::from(turn),
+                locks::announce(conn.session(), targets, txn), // Shows the tables to the job's other sinks.
+                OptionFuture::from(turn), // An advisory lock, which writers take in turn after a deadlock.
             );
             let rows =
                 pipeline(statements.list.iter().map(|(sql, rows)| conn.execute_unnamed(sql, rows)).collect::<Vec<_>>());

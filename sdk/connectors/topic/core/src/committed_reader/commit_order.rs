@@ -17,7 +17,6 @@ pub(crate) struct TxnDelivery {
     pub(crate) txn_id: TxnId,
     /// The position of the prepare record's frame, and the record's index in that frame.
     prepare_record: Place,
-    /// `None` until the prepare record has been read.
     progress: Option<Progress>,
 }
 
@@ -43,7 +42,6 @@ impl TxnDelivery {
         }
     }
 
-    /// Returns the position of the next frame that the delivery needs, or `None` if all messages have been extracted.
     pub(crate) fn next_needed_frame(&self) -> Option<Position> {
         match &self.progress {
             None => Some(self.prepare_record.at),

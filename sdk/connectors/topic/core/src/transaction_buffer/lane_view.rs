@@ -32,9 +32,7 @@ pub(crate) struct LaneView {
     pub(crate) state: LaneState,
     /// The newest frame that the view includes, or `None` if it includes none.
     pub(crate) head: Option<(Position, FrameId)>,
-    /// The newest frame with a *snapshot*: an item that stores `state` in the log, for recovery.
     pub(crate) last_snapshot: Option<Position>,
-    /// This count and the next determine when another snapshot is due.
     items_since_snapshot: u64,
     bytes_since_snapshot: u64,
     recent_outcomes: RecentOutcomes,
@@ -70,7 +68,6 @@ impl OpenTxn {
         }
     }
 
-    /// Returns whether the prepare record can list one more frame without exceeding the size limit of an item.
     pub(crate) const fn has_capacity_for_frame(&self, limits: &Limits) -> bool {
         // Leave space for two more entries of the maximum size, and for the record's other fields.
         self.listed_bytes + 2 * MAX_DISTANCE_BYTES + ITEM_OVERHEAD_BYTES <= limits.max_item_bytes
@@ -124,7 +121,6 @@ impl LaneView {
         self.recent_outcomes.by_id.get(txn_id).copied()
     }
 
-    /// Returns whether the transaction is ongoing or has a recent marker.
     pub(crate) fn is_known(&self, txn_id: &TxnId) -> bool {
         self.state.ongoing().contains_key(txn_id)
             || self.recent_outcomes.by_id.contains_key(txn_id)
@@ -165,11 +161,9 @@ impl LaneView {
     }
 }
 
-/// The newest [`MAX_RECENT_OUTCOMES`] outcomes.
 #[derive(Debug, Default)]
 struct RecentOutcomes {
     by_id: BTreeMap<TxnId, Outcome>,
-    /// The keys of `by_id`, oldest first.
     eviction_order: VecDeque<TxnId>,
 }
 

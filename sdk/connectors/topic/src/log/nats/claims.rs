@@ -39,7 +39,6 @@ pub(super) struct ClaimLane {
 struct Index {
     /// The position of that frame, or `None` if the lane is empty.
     head: Option<Position>,
-    /// For each key, the position of the frame that holds its value.
     values: BTreeMap<String, Position>,
 }
 
@@ -165,8 +164,6 @@ impl ClaimLane {
     }
 }
 
-/// Encodes an index and a value as a frame.
-///
 /// Topic readers of all releases see this frame, and must deliver nothing from it. It is therefore disguised as an
 /// aborted transaction with one topic message, whose headers are the index and whose payload is the value.
 fn encode_frame(Index { head, values }: Index, payload: Bytes) -> Result<Bytes, SinkError> {

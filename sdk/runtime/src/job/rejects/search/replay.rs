@@ -1,4 +1,6 @@
-//! Produces outputs that are not in memory: dead letters, and outputs that the sink has consumed.
+//! Produces outputs that are not in memory: dead letters, and outputs that the sink has consumed. A *group* describes
+//! the outputs of one input, and `slots` holds their records. The transform's state is that before the input
+//! `transformed_end`. `firing` is set if the search is for a call of the timers, which then counts as the only input.
 
 use std::{ops::Range, sync::Arc};
 
@@ -115,7 +117,7 @@ impl<C: Checkpoints> Search<'_, C> {
         let fetched = self.rejects.inputs.rejection(input, error).await;
         let mut rejection = fetched.map_err(|cause| self.cannot_reread(&cause))?;
         if let Some(blamed) = rejection.input.as_mut().map(Arc::make_mut) {
-            blamed.is_output = self.has_own_outputs(input);
+            blamed.is_output = self.has_own_outputs(input); // `skip` can then drop single outputs of the input.
             blamed.is_consumed_output = self.skips_outputs() && !blamed.is_output && !self.is_letter(input);
         }
         Ok(rejection)
@@ -138,10 +140,7 @@ impl<C: Checkpoints> Search<'_, C> {
             Some(call) => call.error(reworded),
             None => RuntimeError::Sink { call, error: reworded },
         };
-        if self.rejects.inputs.can_repeat.in_skip_without_reading() {
-            mark_skippable(error).into()
-        } else {
-            error.into()
-        }
+        let skip_needs_no_reread = self.rejects.inputs.can_repeat.in_skip_without_reading();
+        if skip_needs_no_reread { mark_skippable(error).into() } else { error.into() }
     }
 }

@@ -31,7 +31,7 @@ impl Part {
 }
 
 pub(super) struct PageSplitter<R, P> {
-    pub(super) splits: bool,
+    pub(super) splits: bool, // Without it, a page is returned whole, apart from a part that was already read.
     /// The position before the page that is partly read, and that part.
     partial_page: Option<(P, Part)>,
     /// The rest of that page. It is empty after a seek, until the page has arrived again.

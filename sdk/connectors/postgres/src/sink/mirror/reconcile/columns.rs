@@ -1,4 +1,8 @@
-//! Plans the steps that give one target table the columns of its source table.
+//! Plans the steps that give one target table the columns of its source table. Each step has a `Need`: the option that
+//! lets the job run it. Without that option, an `Optional` step is left out. No option allows an `Operator` step. A
+//! column's *owner* is the highest ancestor that has it, which alone can alter it. `old(table)` is the source table's
+//! previous definition, and `predecessors` are the previous tables with its OID or name. A column's *initial* value is
+//! the one that adding it gave to the source's existing rows.
 
 use std::collections::BTreeSet;
 
@@ -259,7 +263,7 @@ impl Reconciler<'_> {
             self.alter(need, root, &format!("ALTER COLUMN {name} DROP DEFAULT"), reason.clone());
         }
         if !self.is_added(table, column) && self.old(table).is_some() {
-            self.require_copy(id, &reason);
+            self.require_copy(id, &reason); // The source had the column before, so the rows lack its values.
         }
         let mut lacking = self.model.family(root);
         lacking.retain(|member| self.model.get(*member).column(&column.name).is_none());
@@ -276,7 +280,7 @@ impl Reconciler<'_> {
         }
         let name = identifier(&column.name);
         let initial = self.current.initial_value(table.oid, &column.name);
-        let planned = self.added.get(&(id, column.name.clone()));
+        let planned = self.added.get(&(id, column.name.clone())); // The value from `add_column`, if it ran.
         if !self.is_added(table, column) {
             if planned.is_some() {
                 self.changes.copies.insert(table.oid, format!("table {table} has no column {name} in the target"));
