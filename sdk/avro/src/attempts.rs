@@ -74,6 +74,7 @@ fn may_fit_earlier_variant<T>(reading: &Reading<T>) -> bool {
 #[cold]
 fn search<T>(plain: Result<Reading<T>, Problem>, read: Read<'_, T>) -> Result<Reading<T>, Problem> {
     // Each bit selects one fallback, so `0..8` tries every combination.
+    // `default_symbols` reads an unknown symbol as the enum's default, and `texts` passes `Json` fields as text.
     let try_fallbacks = |bits: u8| {
         let [default_symbols, as_text, stored_values] = [1_u8, 2, 4].map(|bit| bits & bit != 0);
         let texts = if as_text { JsonFields::MAX } else { 0 };
@@ -101,7 +102,7 @@ fn each_field(fields: JsonFields) -> impl Iterator<Item = JsonFields> {
     (0..JsonFields::BITS).map(|bit| 1 << bit).filter(move |field| fields & field != 0)
 }
 
-/// Gives each hidden `Json` field the form that its type needs. `reading` is the result of `base`.
+/// Gives each hidden `Json` field, a bit of `JsonFields`, the form that its type needs. `reading` came from `base`.
 fn choose_forms<T>(mut base: Fallbacks, mut reading: Reading<T>, read: Read<'_, T>) -> Result<Reading<T>, Problem> {
     let all_texts = base.with(JsonFields::MAX, Form::Text);
     if may_fit_earlier_variant(&reading)
@@ -147,7 +148,7 @@ fn form_of<T>(field: JsonFields, base: Fallbacks, current: &Reading<T>, read: Re
         return Ok(if errors_with(Form::Text).is_some() { Form::Text } else { Form::Document });
     };
     if with_probe.rejected_options == 0 {
-        return Ok(Form::Wrapped);
+        return Ok(Form::Wrapped); // `Some(Some(document))`, so that an `Option<Value>` keeps the document `null`.
     }
     // One variant has another type than `Value`, and a later one has a `Value` or lacks the field.
     match errors_with(Form::Bytes) {

@@ -82,7 +82,6 @@ fn certificates(parameter: &str, path: &Path) -> Result<Vec<CertificateDer<'stat
     }
 }
 
-/// Verifies a server against `sslrootcert`.
 #[derive(Debug)]
 struct RootFile {
     listed: Vec<CertificateDer<'static>>,

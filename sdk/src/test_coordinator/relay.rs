@@ -1,4 +1,4 @@
-//! Forwards HTTP requests, and carries out the plan's faults.
+//! Forwards HTTP requests, and carries out the plan's faults. An *interceptor* takes all requests in place of the plan.
 
 use std::{
     future::pending,
@@ -100,6 +100,7 @@ impl Relay {
         }
     }
 
+    /// Gives the test a `Release` through `arrived`, and forwards the request once the test uses it.
     async fn hold(self, arrived: Option<oneshot::Sender<Release>>, request: Request<Full<Bytes>>) -> Reply {
         let (release, released) = oneshot::channel();
         arrived.and_then(|arrived| arrived.send(release).ok()).ok_or("the request is lost")?;

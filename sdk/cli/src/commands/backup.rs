@@ -1,10 +1,8 @@
 //! `ratify backup`: writes a backup of the coordinator's database, and optionally of the jobs' state.
 //!
 //! A stateful job keeps snapshots of its state outside the coordinator, and its last commit refers to one of them. To
-//! restore such a job, the backup needs that snapshot too. Two options say where to find it:
-//!
-//! - `--state-dir` is a job's own working directory.
-//! - `--state-store` is a directory that jobs are configured to use for their snapshots.
+//! restore such a job, the backup needs that snapshot too. It is in a `--state-dir`, a job's own working directory, or
+//! in a `--state-store`, a directory that jobs are configured to use for their snapshots.
 //!
 //! With these options, the command copies and verifies one snapshot for each job. If a snapshot is in none of the
 //! directories, it fails and leaves the previous backup in place. Without either option, it warns and names the jobs
@@ -44,11 +42,8 @@ pub(crate) async fn run(
     for dir in &state.state_store {
         backup = backup.state_store(StateDirectory::new(dir));
     }
-    // A job can run its own coordinator inside its process. If a `--state-dir` belongs to such a job, back up that
-    // coordinator. Otherwise back up the one at `--url`.
     let embedded_api = embedded_coordinator_api(state)?;
     let report = backup.write(embedded_api.as_ref().unwrap_or(api), file).await?;
-    // `incomplete` names the stateful jobs whose snapshots are not in the backup.
     if !report.incomplete.is_empty() {
         eprintln!(
             "ratify: warning: this backup alone cannot restore {}, whose state is outside the coordinator; add \
@@ -57,8 +52,7 @@ pub(crate) async fn run(
         );
     }
 
-    // The backup file's header identifies its source: `store` is the id of the coordinator's database, and `batch` is
-    // the sequence number of the last write that the backup includes.
+    // `store` is the id of the coordinator's database, and `batch` numbers the last write that the backup includes.
     let header = &report.coordinator.header;
     let records = report.coordinator.records;
     let bytes = report.coordinator.bytes;
@@ -78,8 +72,7 @@ pub(crate) async fn run(
     })
 }
 
-/// Returns an API client for the coordinator that a job runs in its own process, with its store in a `--state-dir`.
-/// Returns `None` if no state directory has such a coordinator, so that the backup uses `--url`.
+/// A client for the coordinator that a job embeds in a `--state-dir`. With `None`, the backup uses `--url`.
 fn embedded_coordinator_api(state: &JobStateArgs) -> Result<Option<CoordinatorApi>, Failure> {
     let Some(dir) = state.state_dir.iter().find(|dir| dir.join("coordinator").is_dir()) else { return Ok(None) };
     let usage_error =
@@ -87,9 +80,7 @@ fn embedded_coordinator_api(state: &JobStateArgs) -> Result<Option<CoordinatorAp
     if state.state_dir.len() > 1 {
         return Err(usage_error("so back it up without other state directories"));
     }
-    // The job writes its coordinator's address to the file `url`, and the bearer token to `token`. The address is valid
-    // only while the job runs. A running job holds an exclusive lock on the file `lock`, so a failure to take a shared
-    // lock shows that it is running.
+    // The address in the file `url` is valid only while the job runs. A running job holds `lock` exclusively.
     let is_running = fs::File::open(dir.join("lock")).is_ok_and(|lock| lock.try_lock_shared().is_err());
     let url = match fs::read_to_string(dir.join("url")) {
         Ok(url) if is_running => url,

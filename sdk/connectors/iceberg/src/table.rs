@@ -65,7 +65,7 @@ impl LoadedTable {
     async fn parent_manifests(&self, snapshot: &NewSnapshot<'_>) -> Result<Vec<ManifestFile>, SinkError> {
         let Some(location) = snapshot.parent_list() else { return Ok(Vec::new()) };
         let list = match self.access.cache.own_list(location) {
-            Some(list) => list,
+            Some(list) => list, // This process wrote that list last, and has cached it.
             None => self.read(location).await?,
         };
         snapshot.decode_list(&list).map_err(|error| cannot_extend(snapshot, error))
@@ -120,7 +120,7 @@ impl Table for LoadedTable {
     }
 
     fn version(&self) -> u64 {
-        // The sum also grows across an upgrade from format version 1.
+        // Format version 1 has no sequence numbers, so a property counts appends. The sum grows across an upgrade too.
         self.metadata.appends().saturating_add(self.metadata.last_sequence_number.try_into().unwrap_or(0))
     }
 

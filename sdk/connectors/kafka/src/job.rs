@@ -52,7 +52,8 @@ macro_rules! job_source {
         impl$(<T: $($bounds)+>)? JobHooks for $source {
             async fn run(mut self, job: Runner<$source>) -> Result<(), JobError> {
                 let source = &mut self$(.$field)?;
-                source.settings.repeats_order = false;
+                source.settings.repeats_order = false; // A job keeps copies of records instead of rereading.
+                // The first seek checks that no `KafkaGroup` of this job's name has newer output.
                 source.unchecked_job = Some(GroupCheck::new(&job));
                 job.run(self).await
             }

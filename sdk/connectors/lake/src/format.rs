@@ -1,4 +1,5 @@
-//! The interface between the shared commit protocol and a table format.
+//! The interface between the shared commit protocol and a table format. A client's *head* is the id of its latest
+//! transaction, which the table stores atomically with that transaction's files.
 
 use std::sync::Arc;
 
@@ -163,7 +164,7 @@ pub trait Table: Send + Sync {
         Ok(())
     }
 
-    /// `None` if the format's cleaners leave `_ratified` alone.
+    /// Keeps the sink's own records from the format's cleaners. `None` if those leave `_ratified` alone.
     fn pins(&self) -> Option<&dyn Pins> {
         None
     }

@@ -186,7 +186,7 @@ impl<R: Send + 'static> SinkRecordHooks<R> for ObjectStoreSink<R> {
         self.settings.format.record_size(record)
     }
 
-    /// A block goes to one file, so records must not choose their folder.
+    /// A *block* is many records, encoded as they are read. It goes to one file, so all must share a `fixed` folder.
     fn block_format(&self) -> Option<BlockFormat<R>> {
         let route = &self.settings.route;
         self.settings.format.block_format().filter(|_| route.fixed().is_some() && route.split.is_none())

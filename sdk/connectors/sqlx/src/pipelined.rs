@@ -31,10 +31,11 @@ const MAY_BE_STALE: &str = "At this isolation level, that may be a serialization
     itself to Cause::invalid_record, and not its text";
 
 fn max_calls<D: Driver>(failure: &Failure, call: Duration) -> usize {
-    // If the handler's text names a conflict, the rollback verifies that, and no further call is needed.
+    // `Program`: no error of the driver is among the sources. If the text names a conflict, the rollback verifies that,
+    // and no further call is needed. `may_hide_conflict`: the text has only tokio-postgres's "db error".
     let lacks_message = is_postgres::<D>() && failure.origin == Origin::Program && !failure.mentions_conflict();
     match failure.kind {
-        Kind::Swallowed => MAX_CALLS,
+        Kind::Swallowed => MAX_CALLS, // "Transaction is aborted": an earlier statement has failed.
         Kind::Record if lacks_message && (failure.may_hide_conflict() || call >= DEADLOCK_TIMEOUT) => MAX_OPAQUE_CALLS,
         _ => 1,
     }
@@ -90,7 +91,7 @@ impl<D: Driver, R: Sync> Handler<D, R> {
 
     /// Returns `false` if the handler has dropped a COPY, after which only a new connection can continue.
     async fn roll_back_to(&self, open: &mut Open<D>, savepoint: &str) -> Result<bool, Failure> {
-        self.invalidation.mark_stale();
+        self.invalidation.mark_stale(); // The program's memory of the database may include the undone writes.
         match open.connection.execute(&format!("ROLLBACK TO SAVEPOINT {savepoint}")).await {
             Ok(()) => Ok(true),
             Err(failure) if matches!(failure.kind, Kind::CopyDropped | Kind::Record) => {

@@ -1,5 +1,4 @@
 //! Enum values in responses. A newer coordinator may send a state or an error code that this release does not know.
-//!
 //! [`MaybeKnown`] keeps such a value as text, so that the rest of the response can still be read.
 
 use std::{convert::Infallible, fmt};

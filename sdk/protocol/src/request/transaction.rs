@@ -148,7 +148,6 @@ pub struct AckRequest {
 #[serde(deny_unknown_fields)]
 pub struct EmptyRequest {}
 
-/// Rejects a payload larger than [`MAX_PAYLOAD_BYTES`].
 pub(crate) fn check_payload_size(payload: Option<&Payload>) -> Result<(), Problem> {
     match payload {
         Some(payload) if payload.len() > MAX_PAYLOAD_BYTES => {

@@ -17,8 +17,7 @@
 //! After one mismatch, every later request fails. There is one exception, an *accepted restore*: the new store was
 //! restored from a backup of the known one, and an operator has agreed to continue from it.
 //!
-//! A new process has seen no response yet. It calls `expect_store` with the identities that earlier processes have
-//! saved.
+//! A new process has seen no response yet, so it calls `expect_store` with the identities that earlier ones saved.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -40,7 +39,6 @@ pub(crate) struct StoreExpectation {
     header: Option<Arc<KnownStoreHeader>>,
 }
 
-/// A `Ratified-Known` header, as a value and as text.
 #[derive(Debug)]
 struct KnownStoreHeader {
     /// The cluster id, and the count and nonce of one load.
@@ -49,7 +47,6 @@ struct KnownStoreHeader {
 }
 
 impl StoreExpectation {
-    /// Returns the `Ratified-Known` header for the request, or `None` if no suitable load is known.
     pub(crate) fn header(&self) -> Option<&Arc<str>> {
         self.header.as_ref().map(|header| &header.text)
     }
@@ -84,8 +81,6 @@ struct State {
 }
 
 impl State {
-    /// Returns the `Ratified-Known` header for a request to `partition`, which is `None` if it is not known.
-    ///
     /// An unconfirmed load takes precedence over the newest one, so that the coordinator checks it once.
     fn header(&mut self, partition: PartitionKey) -> Option<Arc<KnownStoreHeader>> {
         // A load applies if it is of this partition or of an unpartitioned store (`key` is `None`), or if the request's
@@ -127,7 +122,6 @@ impl State {
         }
     }
 
-    /// Fails if `observed` is another store than the known one, or has been rolled back.
     fn check_against_known(
         &mut self,
         expectation: &StoreExpectation,
@@ -158,7 +152,6 @@ impl State {
         }
     }
 
-    /// Makes every later request fail, and returns the error for the current one.
     fn record_mismatch(&mut self, known: StoreIdentity, observed: StoreIdentity) -> ApiError {
         if self.mismatch.is_none() {
             self.mismatch = Some(Box::new((known.clone(), observed.clone())));
@@ -178,8 +171,7 @@ impl StoreTracker {
         self.lock().known.as_deref().cloned()
     }
 
-    /// Takes the snapshot for a request that is about to be sent. `partition` is `None` if it is not known. Fails after
-    /// any mismatch, because no response of such a store can be trusted.
+    /// Takes the snapshot for a request. `partition` is `None` if it is not known. Fails after any mismatch.
     pub(crate) fn expectation_for(&self, partition: PartitionKey) -> Result<StoreExpectation, ApiError> {
         let mut state = self.lock();
         if let Some(mismatch) = &state.mismatch {
@@ -236,7 +228,6 @@ impl StoreTracker {
     /// checkpoint. The next requests make the coordinator check that its history contains those loads.
     pub(crate) fn expect_store(&self, expected: &StoreIdentity) -> Result<(), ApiError> {
         let mut state = self.lock();
-        // The current store is an accepted restore of this one, so there is nothing to check.
         if state.restored_from.contains(&expected.cluster_id()) {
             return Ok(());
         }

@@ -68,9 +68,7 @@ impl<S: TwoPhaseSink> Drop for AbandonOnDrop<S> {
 
 /// The error of a failed join, classified by whether the coordinator may have registered the participant.
 enum JoinFailure {
-    /// The coordinator does not wait for this participant.
     NotRegistered(ParticipantError),
-    /// The coordinator may be waiting for this participant's acknowledgement.
     MaybeRegistered(ParticipantError),
 }
 
@@ -86,7 +84,6 @@ impl<S: TwoPhaseSink> Shared<S> {
             if !is_rejected {
                 return Err(JoinFailure::MaybeRegistered(error));
             }
-            // The coordinator rejected the registration, so undo step 1.
             return match self.pending_log.remove(txn.txn_id).await {
                 Ok(()) => Err(JoinFailure::NotRegistered(error)),
                 Err(store_error) => Err(JoinFailure::NotRegistered(store_error.into())),
@@ -96,7 +93,6 @@ impl<S: TwoPhaseSink> Shared<S> {
         joined.begin_in_sink(&self.sink).await.map_err(JoinFailure::MaybeRegistered)
     }
 
-    /// Records the transaction in the pending store, before the coordinator or the sink learns of this participant.
     async fn record_pending(&self, joined: &JoinedTxn<S>) -> Result<(), ParticipantError> {
         self.record_store_identity().await?;
         // `begin` stores the id. `attach` adds the client and the epoch, but no handle yet.

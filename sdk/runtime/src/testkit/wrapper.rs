@@ -38,7 +38,6 @@ pub async fn wrapper_keeps_optional_methods<R: Send + 'static, W: TwoPhaseSink>(
     Err(failure(format!("the wrapper drops {}; forward them, or use author::Wrapped", dropped.join(", "))))
 }
 
-/// Runs a staged commit, a direct commit and an abort through the wrapper.
 async fn examine<R: Send + 'static, W: TwoPhaseSink>(
     probe: &Probe<R>,
     sink: &W,

@@ -1,4 +1,5 @@
-//! CSV rows as batches.
+//! CSV rows as batches. The fast path converts a *block* of ordinary lines at once, up to the first line that `plain`
+//! cannot split or the format rejects. That line takes the general path, as a batch of one row or as a bad record.
 
 use std::sync::Arc;
 
@@ -46,7 +47,7 @@ impl<F: BatchFormat> Decode<F::Batch> for BatchReader<F> {
         let format = &*self.format;
         let decimal_comma = self.rows.decimal_comma();
         let has_ambiguous_points = self.rows.has_ambiguous_points();
-        let is_read = self.rows.read_blocks(demand, out, |plain, block: &Block<'_>| {
+        let has_read_blocks = self.rows.read_blocks(demand, out, |plain, block: &Block<'_>| {
             let columns = plain.columns();
             let width = columns.len();
             let mut cells = Vec::with_capacity(block.len() * width);
@@ -56,7 +57,7 @@ impl<F: BatchFormat> Decode<F::Batch> for BatchReader<F> {
                 format.convert_csv(&CsvRows { columns, cells, decimal_comma, has_ambiguous_points })
             })
         })?;
-        if !is_read {
+        if !has_read_blocks {
             let record = self.rows.next_record(|_, columns, cells| {
                 format.convert_csv(&CsvRows { columns, cells, decimal_comma, has_ambiguous_points }).map_err(row_error)
             })?;

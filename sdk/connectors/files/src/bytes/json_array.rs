@@ -139,7 +139,6 @@ pub(crate) fn compact(object: &[u8], out: &mut Vec<u8>) -> bool {
     scanner.scan(object, out).is_ok() && scanner.depth == 1 && scanner.elements == 0
 }
 
-/// Reads the lines of an array.
 pub(crate) struct Elements<R> {
     text: BufReader<R>,
     scanner: Scanner,

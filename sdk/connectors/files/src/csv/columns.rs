@@ -1,4 +1,5 @@
-//! Matches the header's names to the names that the job expects.
+//! Matches the header's names to the names that the job expects. The `Shape` describes the row type. A `Map`, or a
+//! `Buffered` type such as an enum or a flattened struct, does not list its fields, and so may read any named column.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -7,7 +8,6 @@ use ratified_protocol::beginning;
 use super::{settings::Settings, shape::Shape};
 use crate::records::text_columns::Spelling;
 
-/// How much of a header or value an error quotes.
 const MAX_QUOTED_BYTES: usize = 200;
 const MAX_LISTED_COLUMNS: usize = 30;
 /// Shorter names, such as `id` and `ip`, resemble each other by chance.
@@ -21,10 +21,11 @@ pub(crate) struct Column {
     pub(super) field: Option<String>,
     /// Whether the row type or `require_columns` lists the field.
     pub(super) is_listed: bool,
-    pub(super) spelling: Spelling,
+    pub(super) spelling: Spelling, // Whether a cell such as `1.10` stays text or becomes the number 1.1.
 }
 
 impl Column {
+    /// Whether such a cell stops the job, because the sink stores text but a transform may expect a number.
     pub(super) fn is_undecided(&self) -> bool {
         self.spelling == Spelling::Undecided
     }
@@ -62,7 +63,6 @@ impl<'a> Expected<'a> {
         self.names.iter().any(|(expected, _)| *expected == name)
     }
 
-    /// How many cells of a row are expected names.
     pub(super) fn matches(&self, cells: &[String]) -> usize {
         cells.iter().filter(|cell| self.spellings(self.renamed(cell)).next().is_some()).count()
     }

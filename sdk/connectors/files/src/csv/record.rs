@@ -32,7 +32,7 @@ pub(super) struct Framed {
     pub(super) line: u64,
     pub(super) length: u64,
     pub(super) fault: Option<RowFault>,
-    pub(super) misquoted: Option<(usize, String)>,
+    pub(super) misquoted: Option<(usize, String)>, // The index and text of a field that continues after its quotes.
 }
 
 #[derive(Debug)]
@@ -104,10 +104,9 @@ impl Records {
         }
     }
 
-    /// Handles a record that runs into the end of the file.
     fn last_record(&mut self, input: &mut Input, line: u64) -> Result<Option<Framed>, FileSourceError> {
         if !input.accepts_open_line()? {
-            return Ok(None);
+            return Ok(None); // A writer may still complete the line, or the program requires a line end.
         }
         let Limits { bytes, lines, .. } = self.limits;
         match self.splitter.split(&[input.ahead(), b"\n"].concat(), &mut self.fields) {

@@ -1,5 +1,6 @@
-//! The index pages of a job without a state directory. They live in its state store, and the blocking reader works on a
-//! copy in memory.
+//! The *index* lists the finished files that do not fit in a position. It is a chain of immutable *pages*, each named
+//! by its hash. This file keeps them in the state store of a job without a state directory. The blocking reader works
+//! on a copy in memory.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -75,6 +76,7 @@ impl StoredPages {
         let mut fetched = 0_usize;
         while let Some(id) = next {
             if self.get(id).is_none() {
+                // A page whose hash differs is damaged, and counts as missing.
                 let Some(content) = self.store.get(&self.name(id)).await?.filter(|content| hash(content) == id) else {
                     break;
                 };

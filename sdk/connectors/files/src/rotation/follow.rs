@@ -106,6 +106,7 @@ impl<T: Send + 'static> Log<T> {
         let open_at =
             |file: &Generation| Some(LogReader { kinship: file.kinship, ..self.reader_at(&file.path, at).ok()? });
         let mut found = generations.iter().rev().find_map(open_at);
+        // A search can miss a file that moves meanwhile, so it is repeated while the listing changes.
         for _ in 1..MAX_SEARCHES {
             if found.is_some() {
                 break;
@@ -125,6 +126,7 @@ impl<T: Send + 'static> Log<T> {
             copy.file.input().skip_all()?;
             found = Some(LogReader { kinship: newest.kinship, ..copy });
         }
+        // `is_log`: the file is declared to grow, or is named like a log.
         if found.is_none() && self.options.is_log(&self.path) {
             let others = generations::of_log(&self.path, &|_, kinship| kinship == Kinship::Unrelated);
             found = others.unwrap_or_default().iter().rev().take(MAX_UNRELATED).find_map(open_at);

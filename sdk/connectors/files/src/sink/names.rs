@@ -57,7 +57,6 @@ pub(super) struct PartName {
     pub(super) number: u32,
 }
 
-/// Returns the name of the directory in which a transaction stages its partitions.
 pub(super) fn txn_dir(client: &ClientName, txn_id: TxnId) -> String {
     format!("{txn_id}-{:08x}", client_checksum(client))
 }

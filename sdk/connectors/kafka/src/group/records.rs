@@ -1,7 +1,8 @@
 //! Finds each partition's own position for an operator's command.
 //!
 //! The lead of a [turn](super::turns) commits the offsets of all its followers, so a partition's newest offset may be
-//! stored by another client.
+//! stored by another client. A position is *alone* if it neither leads nor follows, and `alone` gives that form.
+//! `succeeding` puts an offset into a new turn, so that it supersedes all other records of its partition.
 
 use std::{collections::BTreeMap, ops::Range};
 

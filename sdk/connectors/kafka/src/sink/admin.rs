@@ -28,7 +28,6 @@ pub(crate) const TRANSACTION_MAX_TIMEOUT: &str = "transaction.max.timeout.ms";
 const LINGER: Duration = Duration::from_secs(1);
 /// How long a new topic or partition may be unknown to a broker.
 pub(super) const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause between two requests while the sink waits for the brokers' state to change.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) async fn describe(brokers: &Brokers, topic: &str) -> Result<Target, SinkError> {
@@ -192,7 +191,7 @@ impl Admin {
     ) -> Result<Vec<(&'static str, String)>, SinkError> {
         let mut dropped = Vec::new();
         for setting in plan.take_tuning() {
-            plan.settings.push(setting);
+            plan.settings.push(setting); // *Tuning* is every setting but the cleanup policy.
             if self.create(topic, plan, true).await?.is_some() {
                 dropped.extend(plan.settings.pop());
             }

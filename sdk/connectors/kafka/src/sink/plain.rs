@@ -32,7 +32,6 @@ use crate::{
 const QUEUE_KIB: &str = "8192";
 /// librdkafka sends five records of a partition at a time, and spins while more are queued.
 const MAX_IN_FLIGHT: u64 = 5;
-/// How long a writer waits before it retries on a full queue.
 const QUEUE_WAIT: Duration = Duration::from_millis(2);
 /// How often a record is written if the brokers do not report its offset.
 const WRITE_ATTEMPTS: u32 = 3;

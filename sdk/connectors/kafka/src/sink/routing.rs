@@ -25,7 +25,6 @@ const MAX_AGE: Duration = Duration::from_secs(1);
 /// Staging continues with the known partitions if no broker responds within this time.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Routes one batch of records.
 pub(super) struct Router<'a> {
     layout: &'a Layout,
     plain: &'a SharedPlain,
@@ -141,7 +140,6 @@ impl SharedTarget {
     }
 }
 
-/// The facts about the cluster that writers and committers need.
 #[derive(Debug)]
 pub(super) struct Layout {
     pub(super) targets: Vec<SharedTarget>,

@@ -43,7 +43,7 @@ const POLL: Duration = Duration::from_millis(10);
 type Consumer = BaseConsumer<EventContext>;
 
 pub(crate) enum Release {
-    MarkObsolete,
+    MarkObsolete, // Commits the same offsets with the stamp `RELEASED` as their metadata.
     /// Falls back to `MarkObsolete` if the job lacks the permission.
     Delete,
 }
@@ -58,7 +58,7 @@ pub(crate) struct Cluster {
     topic: Arc<str>,
     group: Arc<str>,
     split: Split,
-    /// The partitions of [`Split::SHARED`].
+    /// The partitions that a group has assigned to this copy. `split` is then [`Split::SHARED`], which matches none.
     assigned: Arc<[i32]>,
     timeout: Duration,
 }
@@ -122,7 +122,8 @@ impl Cluster {
         }
     }
 
-    /// Waits briefly for librdkafka to log the topic's id. Blocks. Only before reading.
+    /// Waits for librdkafka's debug log to show the topic's id, but hardly at all if that log is known to lack ids
+    /// (`is_missing`). Blocks. Only before reading.
     fn logged_id(&self) -> Option<String> {
         let events = self.events();
         let deadline = Instant::now() + if events.debug_log.topic_ids.is_missing() { POLL } else { ID_TIMEOUT };

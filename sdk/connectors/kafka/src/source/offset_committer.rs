@@ -2,7 +2,8 @@
 //!
 //! The job never resumes from these offsets. But offsets that someone else has moved *ahead* of the job show that
 //! another consumer has processed those records, so they stop the job. Offsets that were moved *back* cause a warning.
-//! A job that is denied access to its group runs without these checks.
+//! A job that is denied access to its group runs without these checks. An offset is *foreign* if its metadata lacks
+//! Ratified's stamp.
 
 use std::{
     collections::BTreeMap,
@@ -27,7 +28,7 @@ const MAX_RECOMMIT_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
 pub(super) struct OffsetCommitter {
     topic: Arc<str>,
-    pub(super) settings: Settings,
+    pub(super) settings: Settings, // `checks_group` is off only while sampling records, which starts no job.
     next_check: NextCheck,
     paused_until: Instant,
     /// The position that was last committed to the group, and when.
@@ -80,7 +81,7 @@ impl OffsetCommitter {
     ) -> BTreeMap<i32, i64> {
         let ahead = foreign_ahead(&offsets, position);
         let contradicting = if stored.is_some() { ahead.clone() } else { other_start(&offsets, position) };
-        // The source either stops at this seek or may ignore these offsets, so they must not stop the job later.
+        // The source stops at this seek or may ignore these offsets. `foreign_ahead` skips `overridden` ones later.
         position.overridden.extend(ahead);
         if stored.is_some() && matches!(self.next_check, NextCheck::Skip) {
             self.next_check = NextCheck::Use(offsets);
@@ -151,6 +152,7 @@ impl OffsetCommitter {
     }
 
     /// Kafka's tool cannot reset a group that has members, so a `KafkaGroup` checks only the offsets at its start.
+    /// `was_reset`: a newly assigned partition had another offset then, which someone else had written.
     fn may_be_reset(&self, position: &KafkaPosition) -> bool {
         let Some(of_member) = &self.settings.group_offsets else { return true };
         position.offsets().any(|(partition, next)| of_member.was_reset(&self.topic, partition, next))

@@ -38,7 +38,7 @@ const LAG_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct TopicReader {
     pub(super) topic: Arc<str>,
     settings: Settings,
-    progress: Progress,
+    progress: Progress, // With `repeats_order`, it *replays* records after a seek back in their first order.
     open: Option<Open>,
     /// The start of a partition without a stored position: a group's plan, or the start setting once it is resolved.
     pub(super) pinned: Option<KafkaPosition>,
@@ -109,7 +109,7 @@ impl TopicReader {
             self.committer.last_commit = None;
         }
         let (cluster, info, resolved) = resolve(settings, &self.topic, stored.or(self.pinned.as_ref())).await?;
-        settings.check_known(&info)?;
+        settings.check_known(&info)?; // Fails temporarily if a broker does not know an assigned partition yet.
         let offsets = match stored {
             Some(stored) => self.committer.fetch_to_resume(&cluster, &info, stored).await,
             None => self.committer.fetch_to_start(&cluster, &info).await?,
@@ -124,6 +124,7 @@ impl TopicReader {
             self.old_offsets = OldOffsets::default();
             position.caught_up = CaughtUp::ACCEPTED;
         }
+        // `caught_up` is when the job last had nothing to read. A new or accepted position gets the present time.
         CaughtUp::start(&mut position);
         let contradicting = self.committer.compare(offsets, &mut position, stored);
         // These starts move with time, so a later seek without a position must not resolve them again.
@@ -213,7 +214,7 @@ impl TopicReader {
     pub(super) async fn acknowledge(&mut self, position: &KafkaPosition) -> Result<(), Cause> {
         let cluster = self.open.as_ref().map(|open| &open.cluster);
         self.committer.check(cluster, position).await?;
-        self.progress.forget(position);
+        self.progress.forget(position); // Drops the replay order of the committed records.
         self.committer.commit(cluster, position);
         Ok(())
     }
@@ -347,6 +348,7 @@ impl TopicReader {
                     continue;
                 }
             };
+            // A replay assigns one partition at a time.
             let needs_other_partitions = self.progress.advance_replay();
             if needs_other_partitions {
                 lagging.clear();

@@ -13,18 +13,18 @@ use crate::database::qualified;
 #[serde(default)]
 pub(crate) struct Catalog {
     #[serde(skip_serializing)]
-    pub(super) reading: Reading,
+    pub(super) reading: Reading, // That moment: its WAL positions, running transactions and a fingerprint of the DDL.
     #[serde(skip_serializing)]
     pub(super) database: String,
     /// Changes when the publication is recreated or its options are set.
     #[serde(skip_serializing)]
     pub(super) version: String,
     #[serde(skip_serializing)]
-    pub(super) publishes_all: bool,
+    pub(super) publishes_all: bool, // Inserts, updates, deletes and truncations.
     #[serde(skip_serializing)]
     pub(super) publishes_truncate: bool,
     #[serde(skip_serializing)]
-    pub(super) needs_identity: bool,
+    pub(super) needs_identity: bool, // It publishes updates or deletes, which need a replica identity.
     /// The server rejects updates if the replica identity has an unpublished generated column.
     #[serde(skip_serializing)]
     pub(super) restricts_generated: bool,
@@ -124,7 +124,7 @@ pub(crate) struct Table {
     #[serde(skip_serializing)]
     pub(crate) prerequisites: Vec<Prerequisite>,
     #[serde(skip_serializing)]
-    pub(super) attachment: Option<Attachment>,
+    pub(super) attachment: Option<Attachment>, // The statement that made it a partition.
     /// Only the OID is certain, because the job's history lacks this table.
     #[serde(skip)]
     pub(crate) is_unknown: bool,
@@ -273,9 +273,9 @@ pub(crate) struct Attribute {
     #[serde(skip_serializing)]
     pub(super) initial: Option<String>,
     #[serde(skip_serializing)]
-    pub(super) can_be_large: bool,
+    pub(super) can_be_large: bool, // Its values can be stored in the TOAST table.
     #[serde(skip_serializing)]
-    pub(super) is_readable: bool,
+    pub(super) is_readable: bool, // The job's role may select it.
 }
 
 impl Attribute {

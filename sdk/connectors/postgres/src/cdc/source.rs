@@ -1,4 +1,6 @@
-//! The source, and its handover from the snapshot to the stream.
+//! The source, and its handover from the snapshot to the stream. A *boundary* is a point between source transactions at
+//! which the job may commit. A *span* is the stretch of the stream that takes the job past DDL, with the tables that it
+//! must copy again. A *gap* is changes that the slot can no longer send, and `gap::explain` adds its remedy.
 
 use std::{
     fmt,
@@ -123,8 +125,8 @@ enum Phase {
 pub struct CdcSource {
     settings: Settings,
     phase: Phase,
-    monitor: Option<Monitor>,
-    memory: Memory,
+    monitor: Option<Monitor>, // Watches the slot in the background.
+    memory: Memory, // Outlives a stream. Its `settle` applies a committed migration that never reached the mirror.
     /// The position at the last boundary that the job has received.
     position: CdcPosition,
     acknowledged: Lsn,
@@ -316,7 +318,7 @@ impl CdcSource {
             self.position = stream.position.clone();
         }
         if self.position.lsn >= stream.tracker.horizon() {
-            self.last_commit_ms = None;
+            self.last_commit_ms = None; // Caught up: the horizon is the end of the WAL at the last catalog check.
         }
         // After a copy, the gauge stays at zero.
         self.snapshot_rows.send_modify(|rows| *rows = stream.rows_to_copy().or(rows.and(Some(0))));
@@ -327,7 +329,7 @@ impl CdcSource {
 
     /// Lets the next read replace a failed stream, or returns the error if the job must handle it.
     async fn recover(&mut self, stream: Box<Stream>, error: Cause) -> Result<Read<Change>, Cause> {
-        let redo = error.as_error().downcast_ref::<Reread>();
+        let redo = error.as_error().downcast_ref::<Reread>(); // The span cannot express a change without these copies.
         if let Some(Reread(forced_copies)) = redo {
             self.memory.forced_copies.extend(forced_copies.clone());
             // The job has to discard what it has read, and may not be the kind that restarts by itself.
@@ -415,6 +417,7 @@ impl Source for CdcSource {
     async fn read(&mut self, max_records: usize) -> Result<Read<Change>, Cause> {
         let max_records = max_records.max(1);
         self.is_in_span = false;
+        // The source pauses while a mirror's verification has yet to import the snapshot that was exported for it.
         if self.at_boundary() && self.memory.is_holding(self.acknowledged >= self.position.lsn).await? {
             return Ok(Read::Idle);
         }

@@ -31,7 +31,8 @@ const COMMIT_POLL: Duration = Duration::from_millis(5);
 pub(super) struct Connections {
     settings: Arc<Settings>,
     pool: Arc<Pool>,
-    /// The open transaction of a direct writer, between `pre_commit` and `decide`.
+    /// The open transaction of a direct writer, between `pre_commit` and `decide`. The watch rolls it back if it blocks
+    /// a second connection that the job is waiting for, as during a pooler's `PAUSE`.
     marked: Option<(Connection, StallWatch)>,
     last_staged: Option<TxnId>,
     /// The server may still have a transaction whose connection was lost, and with it the lock on the commit record.
@@ -104,7 +105,6 @@ impl Connections {
         self.pool.put(conn.connected);
     }
 
-    /// Takes the connection back after `pre_commit`.
     pub(super) fn prepared(&mut self, conn: Connection, txn: &TxnContext) {
         self.last_staged = Some(txn.txn_id);
         if self.settings.is_direct {
@@ -119,7 +119,7 @@ impl Connections {
         let (conn, watch) = self.marked.take().ok_or_else(|| direct::not_marked(txn))?;
         drop(watch);
         direct::decide(conn.session(), &self.settings, txn).await?;
-        self.settings.stall_extension_ms.store(0, Relaxed);
+        self.settings.stall_extension_ms.store(0, Relaxed); // Resets the watch's timeout, which stalls raise.
         // With a commit record, the committer returns early and prunes nothing.
         if txn.record.is_some() {
             self.pruner.after_commit(conn.session(), &self.settings, txn).await;

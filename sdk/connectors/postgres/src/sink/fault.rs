@@ -2,7 +2,8 @@
 //!
 //! The writer calls this for each failed write. The result is the error's scope: `Record` or `Reference` lets the row
 //! become a dead letter, and `Sink` stops the job. An error is *ambiguous* if it could be either, as when a trigger
-//! raises it. It then counts as the row's only if the table accepts another row of the same transaction.
+//! raises it. It then counts as the row's only if the table accepts another row of the same transaction. A `Reference`
+//! row is first retried after the rest of the checkpoint.
 
 use ratified_runtime::{ErrorScope, SinkError, spi::Certainty};
 use tokio_postgres::error::{DbError, SqlState};
@@ -118,7 +119,7 @@ impl Fault {
             // The row may be stored elsewhere, so it is not a dead letter.
             SinkError::unusable(message).into()
         } else if target.behaviour.skips_on_content {
-            SinkError::invalid_record(message).into()
+            SinkError::invalid_record(message).into() // Each `RETURN NULL` directly follows a condition on `NEW`.
         } else {
             Self::ambiguous(SinkError::invalid_record(message), target.index)
         })
@@ -233,7 +234,7 @@ fn scope_of_constraint(error: &DbError, target: &Target) -> ErrorScope {
         // The record does not fill the columns, but a trigger or a generation expression may derive them from it.
         _ if error.column().is_some_and(|column| !is_among(column, &target.filled)) => ErrorScope::Unknown,
         _ if is_unrelated && target.behaviour.has_triggers => ErrorScope::Unknown,
-        _ if is_unrelated => ErrorScope::Sink,
+        _ if is_unrelated => ErrorScope::Sink, // The constraint is on columns that no record fills.
         SqlState::FOREIGN_KEY_VIOLATION => ErrorScope::Reference,
         _ => ErrorScope::Record,
     }

@@ -202,6 +202,7 @@ impl<R> PostgresSource<R> {
         }
     }
 
+    /// For `PastLoss` (`accept`), this keeps the stored values, and binds them to the present query and tables.
     async fn plan_move(
         &self,
         request: &Relocate,
@@ -279,7 +280,7 @@ impl<R: Send + 'static> Source for PostgresSource<R> {
         committed: Option<&PostgresPosition>,
     ) -> Result<Option<Relocation<PostgresPosition>>, Cause> {
         if *request == Relocate::PastFailure {
-            return Ok(None);
+            return Ok(None); // That request skips an unreadable file or message, and a query has neither.
         }
         self.plan_move(request, &committed.cloned().unwrap_or_default()).await.map_err(ReadError::into_cause)
     }

@@ -38,15 +38,15 @@ pub(super) type SentBatches = Arc<Vec<(usize, Batch)>>;
 pub(super) struct Session {
     pub(super) client: Arc<Client>,
     pub(super) coordinators: Arc<Coordinators>,
-    pub(super) buffers: Arc<Buffers>,
-    /// For each marker topic, the last commit until it is confirmed.
+    pub(super) buffers: Arc<Buffers>, // Reads the partitions' transaction buffers, which confirm a commit.
+    /// For each marker topic, the last commit until it is confirmed. If Pulsar drops it, a repair needs its batches.
     pub(super) unconfirmed: Mutex<HashMap<Topic, (TxnId, SentBatches)>>,
-    is_checked: OnceCell<()>,
-    is_access_checked: OnceCell<()>,
+    is_checked: OnceCell<()>,        // The output topic exists, and transactions are enabled.
+    is_access_checked: OnceCell<()>, // The admin API can confirm commits, or the program allows unconfirmed ones.
     logs: Mutex<HashMap<String, LogSlot>>,
     /// The output's identity in each key's marker, when that was last read.
     pub(super) identities: Mutex<HashMap<String, Identity>>,
-    idle: Mutex<Option<Output>>,
+    idle: Mutex<Option<Output>>, // The output's producers between transactions.
     /// A topic that was unloaded reports no subscription types until its consumers return.
     has_key_shared: AtomicBool,
     keeper: Once,
@@ -55,7 +55,6 @@ pub(super) struct Session {
     pub(super) open: Mutex<Vec<TxnId>>,
 }
 
-/// What to do about a marker topic that does not exist.
 #[derive(PartialEq, Eq)]
 pub(super) enum IfMissing {
     Create,
@@ -123,6 +122,7 @@ impl Session {
         }
         // A broker that creates topics on demand may give them partitions.
         let topic = whole.partitions(count.min(1)).pop().unwrap_or(whole);
+        // An *orphan* is a transaction that its coordinator has forgotten, and that a partition still has open.
         let orphans = Orphans {
             coordinators: coordinators.clone(),
             buffers: self.buffers.clone(),

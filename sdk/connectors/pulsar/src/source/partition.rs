@@ -31,7 +31,7 @@ pub(super) struct Partition {
     /// This many queued entries need no check for a gap: they arrived before the subscription was last found in place.
     checked_entries: usize,
     transactions: Transactions,
-    /// The value of the property [`EXPIRED`].
+    /// The property [`EXPIRED`]: the broker's count of expired messages at a time when none of them was unread.
     expired_count: u64,
 }
 
@@ -51,7 +51,6 @@ pub(super) enum OpenAt {
     LastRead,
 }
 
-/// What the caller must do after a check.
 #[derive(PartialEq, Eq)]
 pub(super) enum Action {
     Continue,
@@ -71,6 +70,7 @@ impl Partition {
             checked = subscription.check_loss(cursor.oldest_needed(), Some(bounds.acknowledged)).await?;
         }
 
+        // `New`: the subscription has yet to be moved to the cursor. `Held`: it is there, but that entry was not read.
         let is_new = cursor.state == State::New;
         let is_new_at_start = is_new && cursor.entry == EntryId::EARLIEST;
         let seek_to = if is_new_at_start {
@@ -88,6 +88,7 @@ impl Partition {
         }
 
         let Bounds { acknowledged, last } = bounds;
+        // The *compacted ledger* keeps each key's newest message when the originals are gone. It is read first.
         if is_new_at_start && let Some(end) = compacted::find_end(&subscription, acknowledged).await? {
             *cursor = Cursor { state: State::Held, time: now, compacted_to: Some(end), ..*cursor };
         } else if is_new {
@@ -134,10 +135,11 @@ impl Partition {
         self.consumer.acknowledge(through, &properties);
     }
 
-    /// Acknowledges everything before a committed cursor.
+    /// Acknowledges everything before a committed cursor, but not what an incomplete chunked message still needs.
     pub(super) async fn acknowledge(&mut self, cursor: Cursor) {
         let through = cursor.oldest_needed().read_through();
-        // The first commit removes the property `UNCLAIMED`, even if the cursor has not moved.
+        // `UNCLAIMED` marks a subscription that no commit relies on yet. The first commit removes that property, even
+        // if the cursor has not moved.
         let is_first_commit = std::mem::take(&mut self.subscription.is_first_start);
         let has_changes = is_first_commit || through > self.committed_to;
         if cursor.state == State::New || !has_changes {

@@ -26,7 +26,6 @@ pub(super) fn classify_text(text: &str, [protocol, timed_out, io, encode]: [Stri
     }
 }
 
-/// Implements `Driver` for the pool of each `Backend`.
 macro_rules! driver {
     () => {
         use std::error::Error;

@@ -30,8 +30,7 @@ fn checksum(frame: &[u8]) -> u32 {
 }
 
 impl Anchor {
-    /// Fails if the log ends before this frame, and still does after [`RECHECK_AFTER`]. `bounds.next` is the position
-    /// after the log's last frame.
+    /// Fails if the log ends before this frame, and still does after [`RECHECK_AFTER`].
     pub(super) async fn check_within_bounds(self, log: &dyn Log, bounds: Bounds) -> Result<(), SinkError> {
         if self.at < bounds.next {
             return Ok(());
@@ -40,8 +39,7 @@ impl Anchor {
         if self.at < log.bounds().await?.next { Ok(()) } else { Err(SinkError::lost(rollback_message(self.at))) }
     }
 
-    /// Fails if the log has another frame at this position. A frame before `bounds.first` was trimmed (deleted as old
-    /// data), so it cannot be checked, and passes.
+    /// Fails if the log has another frame at this position. A trimmed frame cannot be checked, and passes.
     pub(super) async fn check_checksum(self, log: &dyn Log, bounds: Bounds) -> Result<(), SinkError> {
         if self.at < bounds.first {
             return Ok(());
@@ -59,8 +57,6 @@ pub(super) fn rollback_message(at: Position) -> String {
     format!("the topic no longer contains the data read at position {at}: it was restored or recreated")
 }
 
-/// The anchors of the frames that the reader has fetched.
-///
 /// The reader stores an anchor with its *cursor*, the position up to which it has delivered messages. That anchor must
 /// not lie after the cursor, because a restore that loses only later frames is no loss to this reader. The reader
 /// fetches ahead of the cursor, so this keeps an anchor for each frame until the cursor has passed it.

@@ -19,7 +19,6 @@ use tokio::time::Instant;
 
 use super::{QueuedCall, batch::Batch};
 
-/// How long queued calls wait for a request in flight before they bypass it.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_millis(250);
 /// The maximum number of requests in flight, including stalled ones. Further calls wait, up to their own timeouts.
 const MAX_IN_FLIGHT: usize = 4;
@@ -92,7 +91,6 @@ impl CallQueue {
         self.waiting.len().is_power_of_two() && self.may_start_request()
     }
 
-    /// Takes the next batch if one may start now, and returns it with the index of its slot.
     pub(super) fn next_batch(&mut self) -> Option<(usize, Batch)> {
         if !self.may_start_request() {
             return None;

@@ -31,15 +31,12 @@ pub(in crate::api) struct RawResponse {
 #[derive(Clone)]
 pub(in crate::api) enum Body {
     Bytes(Vec<u8>),
-    /// The result of a batched call that succeeded.
     Txn(Box<Txn>),
-    /// The result of a batched call that failed.
     Problem(Box<Problem>),
 }
 
 impl Body {
-    /// Decodes the body of a 2xx response. Raw bytes stay available afterwards. An already decoded value is moved out,
-    /// which leaves an empty body.
+    /// Decodes the body of a 2xx response. Raw bytes stay available, but an already decoded value is moved out.
     pub(in crate::api) fn decode<T: DeserializeOwned + 'static>(&mut self) -> Result<T, Cause> {
         match std::mem::replace(self, Self::Bytes(Vec::new())) {
             Self::Bytes(bytes) => {
@@ -81,7 +78,6 @@ impl Body {
     }
 }
 
-/// Reads the headers and the whole body. Fails if the body exceeds [`MAX_RESPONSE_BYTES`].
 pub(in crate::api) async fn read(mut response: reqwest::Response) -> Result<RawResponse, Cause> {
     let status = response.status().as_u16();
     let nonce = parse_header::<LoadNonce>(response.headers(), LOAD_HEADER);

@@ -2,7 +2,9 @@
 //! destination cannot get a gap. The numbered steps are those under "No gap" in `mod.rs`.
 //!
 //! A writer calls `confirm` before a decision, and `publish` after it. A `Write` identifies a commit with output. Its
-//! `Evidence` in the records is `Published` (a `done` record), `Started` (only a `commit` record) or `Missing`.
+//! `Evidence` in the records is `Published` (a `done` record), `Started` (only a `commit` record) or `Missing`. The
+//! claim's *ledger* is this owner's memory of its `published` commit, and of the `decided` ones that are still to be
+//! published.
 
 use std::time::Duration;
 
@@ -95,7 +97,8 @@ impl<'a> Chain<'a> {
         verified.map_err(|error| Loss::OutputMissing.error(error))
     }
 
-    /// Takes the listing from before the decision, if publishing needs no other.
+    /// Takes the listing from before the decision, if publishing needs no other. That requires each sink's `commit` to
+    /// fail without the predecessor, and no member of a composite to lack records (`is_partial`).
     fn take_reusable_listing(&self, txn: &TxnContext) -> Option<Vec<Records>> {
         let lists = self.claim.ledger().checked_listing.take()?;
         let stores = &self.records.stores;
@@ -175,7 +178,7 @@ impl<'a> Chain<'a> {
 
     /// Step 1: checks the last published commit and the claim, and returns the records.
     pub(crate) async fn check(&self) -> Result<Vec<Records>> {
-        catch_up(self.claim, self.limit).await?;
+        catch_up(self.claim, self.limit).await?; // Only for an engine, whose commits another worker may publish.
         let mut lists = self.records.list().await?;
         let mut checked = self.check_predecessor(&lists).await;
         if checked.as_ref().is_err_and(RuntimeError::is_loss) {
@@ -187,7 +190,7 @@ impl<'a> Chain<'a> {
             }
         }
         let evidence = checked?;
-        self.claim.hold(self.limit, &lists).await?;
+        self.claim.hold(self.limit, &lists).await?; // Takes a missing claim back, or fails if a rival keeps it.
         if evidence == Evidence::Started {
             self.complete_predecessor().await?;
         }

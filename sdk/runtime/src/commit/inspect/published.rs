@@ -79,6 +79,7 @@ impl Inspector {
     }
 
     /// Takes the position from the newest head record, if that is a commit without output which follows `published`.
+    /// Head records decide the commits of a job without a coordinator.
     async fn follow_head(&self, claim: &WriterClaim, published: &mut Published) -> Result<()> {
         let last = HeadLog { claim }.read(Outcomes::Observe).await?.last;
         let Some(payload) = last.and_then(|last| last.payload) else { return Ok(()) };
@@ -154,7 +155,7 @@ impl Inspector {
             }
             _ => return Ok(Unknown(format!("only some of its sinks have commit {txn}"))),
         }
-        published.write.places = places;
+        published.write.places = places; // Checksums that identify the stores which have its records.
         if published.is_done {
             match Chain::new(claim, self.limit()).verify(&published.write, &[]).await {
                 Err(RuntimeError::Sink { error: SinkError::Rejected(why), .. }) => {
@@ -191,6 +192,7 @@ impl Inspector {
 
 fn from_record(txn: TxnId, payload: Payload, is_visible: bool) -> Option<Published> {
     let position = Envelope::from_payload(&payload).ok()?.position?;
+    // In the lineage after a commit with output, `previous` is that commit itself.
     let write = Lineage::after(txn, &payload).ok()?.previous?;
     Some(Published { write, payload, position, is_done: false, is_visible, loss: None })
 }

@@ -25,6 +25,8 @@ pub(super) struct Leftovers<'a> {
 }
 
 impl Leftovers<'_> {
+    /// `named` are the transactions in restored snapshots. `abandoned` ones are staged, but known never to commit. A
+    /// repair *adopts* the destination's commit that the job continues from, and all earlier ones.
     pub(super) async fn clean_up(&mut self, named: &[SnapshotElement]) -> Result<()> {
         self.settle_pending(named).await?;
         self.clean_up_after_repair().await?;
@@ -111,7 +113,7 @@ impl Leftovers<'_> {
             let state = self.look_up(id).await?.map(|txn| txn.state);
             match (staged_data_action(state.as_ref()), state) {
                 (StagedDataAction::Remove, Some(state)) => self.apply_abort(id, &state, None).await?,
-                (StagedDataAction::Keep, _) => {}
+                (StagedDataAction::Keep, _) => {} // It is prepared or committing.
                 _ => {
                     unaccounted.insert(id);
                 }

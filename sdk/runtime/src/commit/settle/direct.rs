@@ -85,7 +85,8 @@ pub(crate) fn missing(txn: &TxnContext, payload: &Payload) -> RuntimeError {
     Loss::Unpublishable.error(SinkError::lost(fact))
 }
 
-/// Builds a job's ledger from the lineage after its last commit, and from the authority's unfinished transactions.
+/// Builds a job's ledger, the transactions that it accounts for, from the *lineage* after its last commit (which names
+/// the last commit with output) and from the authority's unfinished transactions.
 pub(crate) async fn load_ledger(
     authority: &dyn Decisions,
     limit: RetryLimit,

@@ -18,7 +18,7 @@ pub(crate) struct Inspection {
     pub(crate) item: Option<ClientItem>,
     pub(crate) last: Option<LastCommitted>,
     pub(crate) position: Option<Vec<u8>>,
-    pub(crate) lineage: Lineage,
+    pub(crate) lineage: Lineage, // What the next commit inherits. Its `previous` is the last commit with output.
     /// The number of commits that are decided and not acknowledged, plus 1 for `undecided`.
     pub(crate) pending: usize,
     /// A prepared direct commit. The position depends on its outcome.
@@ -40,7 +40,7 @@ pub(crate) struct Inspection {
     pub(crate) newest_visible: Option<TxnId>,
     /// The coordinator's store was restored or replaced, and the job cannot open it yet.
     pub(crate) has_other_store: bool,
-    pub(crate) lacks_claims: bool,
+    pub(crate) lacks_claims: bool, // One of the sinks has no store for claims and commit records.
     /// Why the state in the destination seems to be that of another job.
     pub(crate) other_job: Option<String>,
 }

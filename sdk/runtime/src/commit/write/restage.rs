@@ -26,7 +26,7 @@ impl Transactions {
         Ok(())
     }
 
-    /// Writes a batch, which the caller normally keeps.
+    /// Writes a batch, which the caller normally keeps. `is_single_batch` means that it is the whole transaction.
     pub(crate) async fn write_borrowed(&mut self, records: &mut Batch, is_single_batch: bool) -> Result<()> {
         let mut retrier = self.step_retrier(WriterCall::Write);
         let count = records.len();
@@ -79,7 +79,7 @@ impl Transactions {
         let tried = loop {
             let (writer, open) = self.writing()?;
             match writer.try_write(&open.txn, &mut open.handle, records, rejected.as_deref_mut()).await {
-                Ok(tried) => break tried,
+                Ok(tried) => break tried, // An inner error is a rejection that has left the transaction usable.
                 Err(error) => self.prepare_rewrite(&mut retrier, records.len() as u64 == count, error).await?,
             }
         };

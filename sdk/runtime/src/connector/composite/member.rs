@@ -23,7 +23,7 @@ type Route<R> = Arc<dyn Fn(&[R], &mut Vec<usize>) -> Batch + Send + Sync>;
 pub(super) struct Member<R> {
     name: MemberName,
     sink: Arc<dyn DynSink>,
-    handle_type: HandleType,
+    handle_type: HandleType, // Checks a `Live` handle's type, or decodes one that was read from storage.
     route: Route<R>,
 }
 
@@ -106,7 +106,7 @@ impl<R> MemberWriter<R> {
 
     /// Turns the index of a routed record into that of the composite's record.
     fn with_input_index(&self, error: SinkError) -> SinkError {
-        let error = of_writer(error);
+        let error = of_writer(error); // Makes a file error permanent if a permission or a path is wrong.
         match error.record_index() {
             Some(index) => error.at_record(self.routed_ends.partition_point(|end| *end <= index)),
             None => error,

@@ -50,8 +50,7 @@ impl<T> ApplyQueue<T> {
 
     /// Adds a decision, unless it is already queued.
     ///
-    /// `called_at` is the value of `end()` when the application called `commit`. The commits before that position were
-    /// queued before this call began, so this commit waits for them. Those at or after it overlapped with the call.
+    /// `called_at` is the value of `end()` when the application called `commit`, which waits for the commits before it.
     ///
     /// `called_at` is `None` if the decision came from polling the coordinator or from recovery. The time of the call
     /// is then unknown, so a commit waits for all commits that are already queued.
@@ -60,9 +59,8 @@ impl<T> ApplyQueue<T> {
         // No commit lies before position 0, so an abort never waits for one.
         let wait_until = if is_commit { called_at.unwrap_or(self.end) } else { QueuePosition(0) };
         if let Some(entry) = self.entry(id) {
-            // A poll can report a decision before the application's `commit` returns, so it arrives here twice. The
-            // poll had to assume a wait for all earlier commits, whereas the call knows its real start. Keep the lower
-            // `wait_until`, so that overlapping commits still run concurrently.
+            // A poll can report a decision before the application's `commit` returns. Only the call knows its real
+            // start, so keeping the lower `wait_until` lets overlapping commits still run concurrently.
             entry.wait_until = entry.wait_until.min(wait_until);
             return;
         }
@@ -71,7 +69,6 @@ impl<T> ApplyQueue<T> {
         self.end.0 += 1;
     }
 
-    /// Returns the work item of the oldest decision that has not started and may be applied now.
     pub(super) fn start_next(&mut self) -> Option<T> {
         let (oldest, _) = self.entries.first_key_value()?;
         let window = ..QueuePosition(oldest.0 + WINDOW);
@@ -86,14 +83,12 @@ impl<T> ApplyQueue<T> {
         None
     }
 
-    /// Records that the sink has applied the decision, which releases the commits that wait for it.
     pub(super) fn mark_published(&mut self, id: TxnId) {
         if let Some(entry) = self.entry(id) {
             entry.is_unpublished_commit = false;
         }
     }
 
-    /// Removes the decision, which lets the window advance.
     pub(super) fn mark_acknowledged(&mut self, id: TxnId) {
         if let Some(position) = self.positions.remove(&id) {
             self.entries.remove(&position);

@@ -53,6 +53,8 @@ pub(in crate::job) fn loss_of(error: &JobError) -> Option<Loss> {
 /// What an error says by itself.
 pub(in crate::job) fn evident(error: &JobError) -> Facts {
     let last_commit = match loss_of(error) {
+        // `LastCommit` places the destination's last commit relative to the job's. `Unpublishable` is a decided commit
+        // whose data is gone, so it never arrived. `PartlyPublished` is one that a command has already returned to.
         Some(Loss::DestinationBehind | Loss::Unpublishable) => LastCommit::Earlier,
         Some(Loss::PartlyPublished) => LastCommit::Same,
         Some(Loss::OutputMissing) | None => LastCommit::Unchecked,
@@ -115,6 +117,7 @@ pub(in crate::job) async fn diagnose(
     let mut facts = evident(error);
     facts.destination = job.sinks.capabilities().described().join(", ");
     let Some(stop) = stop_of(error) else { return facts };
+    // `in_parts`: the source has no transactions of its own, which reading a part of a checkpoint could split.
     facts.needs_reset = source.as_ref().is_some_and(|source| !Repeatability::of(source.capabilities()).in_parts());
     facts.has_stated_start = source.as_ref().is_some_and(|source| source.capabilities().states_its_start());
     facts.is_stateful = job.transformation().step.properties.is_stateful;
@@ -169,7 +172,7 @@ async fn compare(
     let mut published = published(&inspector, client, &found, found.newest_record.is_some()).await?;
     let is_later = matches!(&published, LastPublished::Commit(last) if Some(last.write.txn) > last_write(&found));
     if !(is_later && stop_of(error) == Some(Stop::UnknownOutput)) {
-        published = published.verified();
+        published = published.verified(); // Turns such a commit into `Unknown`.
     }
     let last_commit = match facts.last_commit {
         LastCommit::Same => LastCommit::Same,
@@ -193,7 +196,7 @@ async fn compare(
     if let Some(last) = published.filter(|_| last_commit == LastCommit::Later || is_unverified) {
         notes = last.notes();
         reached.clone_from(&in_destination);
-        source.restore_sample(notes.sample.as_ref());
+        source.restore_sample(notes.sample.as_ref()); // Some lines of the input file, stored with the commit.
         let checked = check_resumable(job, client, source, last, Check::Passive).await;
         if checked.is_err_and(|error| !error.is_temporary()) {
             facts.last_commit = LastCommit::Unrecorded;
@@ -268,7 +271,7 @@ pub(in crate::job) async fn check_resumable(
     }
 }
 
-/// The position of a commit that the destination had, and no longer has.
+/// The position of a commit that a restore took from the destination. The *witness* has noted it beside the input.
 pub(in crate::job) async fn reached_before_restore(
     job: &Definition,
     source: &mut dyn DynSource,

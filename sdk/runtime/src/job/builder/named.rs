@@ -158,6 +158,7 @@ impl DynJob {
         self.process.idles_when_fenced = false;
         // A parked copy keeps its embedded coordinator running.
         let may_attach = command == Command::Status || self.settings.parks;
+        // `attach` uses the embedded coordinator of a job that is running in the state directory.
         let is_attached = may_attach && self.process.attach();
         let request =
             Arc::new(Request { command, options, is_attached, is_at_prompt: Arc::default(), report: Mutex::default() });
@@ -178,7 +179,7 @@ impl DynJob {
         let _running = health.end_on_drop();
         let (name, sinks) = configured?;
         let of_sinks = sinks.capabilities();
-        of_sinks.services.join_job(&name);
+        of_sinks.services.join_job(&name); // Calls the sinks' `on_job` hooks.
         if let Some(previous) = &previous_sink {
             previous.capabilities().services.join_job(&name);
         }
@@ -212,7 +213,8 @@ impl DynJob {
                 durable_dirs,
                 witness: OnceLock::new(),
             };
-            // With a coordinator, the position does not depend on the sink.
+            // With a coordinator, the position does not depend on the sink. `earlier_authority` is a coordinator from
+            // which the job is moving its state into the destination.
             let has_coordinator = job.has_coordinator() || job.options.settings.earlier_authority.is_some();
             if let Some(previous) = previous_sink.filter(|_| !has_coordinator && request.is_none()) {
                 let store = if has_own_store { None } else { previous.capabilities().services.state_store };
@@ -222,7 +224,7 @@ impl DynJob {
             Box::pin(async move {
                 let is_command = request.is_some();
                 if is_command {
-                    postpone_switch(&mut job).await?;
+                    postpone_switch(&mut job).await?; // Acts on the earlier coordinator while that has the state.
                 }
                 let splits = Arc::new(Splits::new(job, stop, readiness, health));
                 let runner = DynRunner::new(splits.clone(), request, is_embedded);
@@ -244,7 +246,7 @@ fn choose_state_store(
     let in_state_dir = |dir: &PathBuf| -> Arc<dyn StateStore> { Arc::new(StateDirectory::new(dir.join("state"))) };
     let configured = settings.config.state_store.clone();
     settings.config.state_store = configured.clone().or(process.state_dir.as_ref().map(in_state_dir));
-    settings.config.keeps_spare_snapshots = true;
+    settings.config.keeps_spare_snapshots = true; // A restored destination may need a superseded snapshot.
     let capabilities = sinks.capabilities();
     if !process.is_in_destination {
         if settings.is_standby {

@@ -28,7 +28,7 @@ impl Operator {
         self.copies.as_ref().ok_or_else(|| JobError::Command(why.to_owned()))
     }
 
-    /// Repeating it completes a pause that was interrupted.
+    /// Repeating it completes a pause that was interrupted. `obstacle` is why no copy can give the job up.
     pub(super) async fn pause(&mut self, obstacle: Option<&str>) -> Result<(), JobError> {
         let name = self.job.name.clone();
         if let Some(why) = obstacle {
@@ -36,7 +36,7 @@ impl Operator {
         }
         let owners = self.required_copies()?.replicas.alive(Role::Owner);
         let found = self.job.glance().await?;
-        self.reject_if_running(&name, &found)?;
+        self.reject_if_running(&name, &found)?; // Passes if the running copies yield to commands.
         self.report.changes.push(format!("{name}: {PAUSE_EFFECT}"));
         // A job can also wait or park before its first `open`.
         if found.item.is_none() && owners.is_empty() && self.required_copies()?.flags.stop.is_none() {
@@ -48,7 +48,7 @@ impl Operator {
         // Other commands and copies may have started during the question.
         self.wait_for_other_commands().await?;
         self.reject_if_running(&name, &self.job.glance().await?)?;
-        self.request_job().await?;
+        self.request_job().await?; // Keeps other copies from taking the job, and makes the owner commit and give it up.
         self.store_pause("no reason was given").await?;
         let owner = self.wait_for_owner().await?;
         self.report.is_applied = true;
@@ -105,6 +105,7 @@ impl Operator {
         let was_promised = matches!(&self.consent, Consent::Given(effects) if effects.contains(&Effect::Pause));
         let Some(copies) = &self.copies else { return was_promised };
         let is_running = self.is_preview() && !copies.replicas.alive(Role::Owner).is_empty();
+        // When this command started, a copy had the job, or another command was holding the copies back.
         let has_waiting_copies = copies.yield_to_commands && (copies.had_owner || copies.follows_command || is_running);
         was_promised || self.job.settings.parks || copies.flags.paused().is_some() || has_waiting_copies
     }

@@ -1,7 +1,9 @@
 //! Returns to the destination's last commits, like `returns.rs`, for splits that store positions for each other.
 //!
 //! One split's last commit does not show where its output ends, because another may have committed for it since. So
-//! this collects the records of all splits, lets the source work out each position, and plans a move to it.
+//! this collects the records of all splits, lets the source work out each position, and plans a move to it. A part has
+//! *diverged* if the destination is ahead or behind, or has yet to get a commit. It `is_behind` if the destination is
+//! ahead.
 
 use super::{
     SplitRecords,
@@ -47,6 +49,7 @@ impl Operator {
         let mut last_commits = Vec::new();
         for part in parts.iter_mut().filter(|part| part.source.is_some()) {
             let published = published(inspector, &part.client, &part.found, has_records).await?;
+            // `verified` turns a commit whose output may be lost into `Unknown`.
             let published = if lost == LostCommits::Accept { published } else { published.verified() };
             let last = published.commit();
             // A commit is published only onto its predecessors, so a later one proves all that the coordinator knows.
@@ -77,7 +80,7 @@ impl Operator {
                 let state = part.checkpoint()?.map_or(&[][..], |stored| stored.state);
                 Some(Move::new(part.encode(target.as_ref(), state)?, "accept").resolving(part, History::Keep))
             } else if !part.has_diverged() && target == part.position()? {
-                resolve_in_place(part)
+                resolve_in_place(part) // No move, unless a replaced coordinator must be accepted.
             } else if self.lacks_state_at(part, last.as_ref(), target.as_ref())? {
                 return Err(self.unknown_end(part, "it has no transform state for its last output").await);
             } else {
@@ -130,7 +133,7 @@ fn plan_split_return(
         planned.repair = Some(part.repair_returning_to(last));
     }
     if accepts_partial {
-        accept_partial(&mut planned);
+        accept_partial(&mut planned); // Only some sinks have that commit, and the rest of it may be lost.
     }
     Ok(planned)
 }

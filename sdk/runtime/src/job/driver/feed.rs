@@ -46,10 +46,10 @@ struct Transformer {
     transformation: Shared<Transformation>,
     /// The current batch, for steps that need an input again.
     inputs: Inputs,
-    prepares_letters: bool,
-    history: Option<Shared<History>>,
+    prepares_letters: bool, // The source cannot repeat an input, so its dead letter is built in advance.
+    history: Option<Shared<History>>, // Each input's number of outputs. A change on replay reveals hidden state.
     gate: Shared<()>,
-    pace: Arc<Pace>,
+    pace: Arc<Pace>, // Sizes the reads.
     stop: StopHandle,
     /// The last batch start that preceded the stop.
     unstopped_at: Instant,
@@ -76,12 +76,12 @@ impl Producer for Transformer {
         }
         self.inputs.push(&mut read, true);
         let emitted = if read.is_encoded {
-            EmittedBatch { records, ..EmittedBatch::default() }
+            EmittedBatch { records, ..EmittedBatch::default() } // The read has already transformed and encoded them.
         } else {
             self.transformation.lock().await.apply(records, &mut self.inputs, 0).await?
         };
         self.pace.transformed(read.count, started.elapsed());
-        self.inputs.give_back(&mut read);
+        self.inputs.give_back(&mut read); // Returns the copies and letters that `push` has taken from it.
         self.inputs.restart(read.end.position.clone(), read.count as u64).await.map_err(JobError::Source)?;
         if let Some(history) = &self.history
             && self.inputs.can_repeat.in_same_order()

@@ -51,7 +51,7 @@ pub(super) struct ReplayBuffer {
     inputs: usize,
     /// The `size_of` one output.
     record_bytes: usize,
-    /// Batches of the previous checkpoint. They are freed one by one, so that no checkpoint waits for all of them.
+    /// Batches of the previous checkpoint. Each new batch or idle read frees one, so that no checkpoint waits for all.
     retired: VecDeque<Batch>,
 }
 

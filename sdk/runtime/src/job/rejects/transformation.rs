@@ -1,4 +1,6 @@
-//! A job's transform together with what becomes of the inputs that it rejects.
+//! A job's transform together with what becomes of the inputs that it rejects. Only the command `skip` sets an
+//! `Allowance`. It *lists* the inputs that failed in a rehearsal, so that their letters replace them. It may also allow
+//! an unlisted input to fail, which is then transformed alone and skipped if it does.
 
 use std::{ops::Range, sync::Arc, time::SystemTime};
 
@@ -97,6 +99,7 @@ impl Transformation {
             emitted.append(self.transform(std::mem::replace(&mut records, rest), inputs, first).await?);
             first += index;
             if is_listed {
+                // If only its output was rejected, the input must still change the state.
                 if allowance.reaches_state(inputs.ordinal(first), &letter) {
                     self.transform(record, inputs, first).await?;
                 }
@@ -157,8 +160,8 @@ impl Transformation {
     async fn transform(&mut self, records: Batch, inputs: &mut Inputs, first: usize) -> Result<EmittedBatch, JobError> {
         let mut emitted = self.run_steps(records, inputs, first).await?;
         let Some(items) = self.letters else { return Ok(emitted) };
-        let mut unplaced = Vec::new();
-        let mut cut = None;
+        let mut unplaced = Vec::new(); // The letters that have no position yet.
+        let mut cut = None; // The first letter whose content is incomplete. It stops the job.
         for (output, letter) in (items.find_letters)(&emitted.records) {
             unplaced.extend(letter.position.is_empty().then_some(output));
             cut = cut.or_else(|| letter.details.shortened.then(|| (output, letter.reason.clone())));
@@ -231,6 +234,7 @@ impl Transformation {
         Ok(())
     }
 
+    /// The error that stops the job at this input. It carries the input, if that can be fetched again, for `skip`.
     async fn failed(&mut self, inputs: &mut Inputs, input: usize, cause: Cause) -> JobError {
         let cause = cause.attach(FailedAfter(inputs.ordinal(input)));
         if cause.position().is_some() && cause.is_temporary() && self.allowance.is_none() {

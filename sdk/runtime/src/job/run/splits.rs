@@ -40,11 +40,12 @@ pub(in crate::job) struct Splits {
     pub(in crate::job) stop: StopHandle,
     pub(in crate::job) readiness: Readiness,
     pub(in crate::job) notices: Notices,
+    /// Until a split has opened, an unreachable server is more likely a wrong address than an outage.
     pub(in crate::job) has_opened: Arc<AtomicBool>,
     pub(super) control: Control,
     summary: Mutex<Summary>,
-    siblings: Siblings,
-    redriven_check: Arc<OnceCell<()>>,
+    siblings: Siblings,                // Counts the inputs of all splits together.
+    redriven_check: Arc<OnceCell<()>>, // The destination has not lost the rows that `redrive` wrote.
     progress_line: Option<Arc<ProgressLine>>,
 }
 
@@ -143,7 +144,7 @@ impl Splits {
         let capabilities = source.capabilities();
         let is_whole_job = split.is_none();
         let has_resumed = split.as_ref().and_then(|split| split.has_resumed);
-        let takes_turns = is_whole_job && self.job.settings.can_wait();
+        let takes_turns = is_whole_job && self.job.settings.can_wait(); // It has a standby, or parks.
         if !takes_turns {
             self.prepare_split(&mut *source, split.as_ref()).await?;
         }
@@ -210,6 +211,7 @@ impl Splits {
         self.advisor.examine(error, &client, (client == self.job.name).then_some(&mut **source as _)).await
     }
 
+    /// A job without a disk goes back with its destination, so its *witness* stores how far it had come.
     pub(super) async fn note_restore(&self, error: &JobError) {
         let is_restore = loss_of(error) == Some(Loss::DestinationBehind);
         if let Some(witness) = self.job.witness.get().filter(|_| is_restore) {
@@ -223,6 +225,7 @@ impl Splits {
         if !can_repeat.after_restart() || source.states_its_start() || self.job.rows().await != Rows::None {
             return None;
         }
+        // `in_parts` is false for a source with transactions of its own, which cannot seek to its start.
         let command = if can_repeat.in_parts() { "seek --to start" } else { "reset" };
         let remedies = [Line::command("To load the input again", command), Line::DeleteAll];
         let remedy = remedies.iter().find_map(|line| line.text(&self.job.settings.usage));

@@ -1,4 +1,4 @@
-//! The result of a batch.
+//! The result of a batch. `Slots` regroups untyped records by input, and a `put` replaces what a slot held.
 
 use std::collections::BTreeMap;
 

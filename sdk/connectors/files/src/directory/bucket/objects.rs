@@ -61,6 +61,7 @@ impl Objects {
         self.downloads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// `None` if that version is gone. An "invalid record" is an object that is unreadable by itself, as when archived.
     fn download(&self, name: &str, etag: Option<&str>) -> Result<Option<Download>> {
         let cause = match self.downloads().get(name, etag) {
             Ok(download) => return Ok(download),

@@ -115,6 +115,7 @@ impl Cast {
         match self.unknown_fields {
             Some(UnknownFields::Ignore) => true,
             Some(UnknownFields::Add) => field.data_type().is_null(),
+            // Such a column comes from a `name=value` directory in the path that the program gave its source.
             _ => Origin::of(field) == Some(Origin::ParentDirectory),
         }
     }

@@ -1,4 +1,5 @@
-//! Decodes one Parquet file for the Parquet source, one row group at a time. Everything here blocks.
+//! Decodes one Parquet file for the Parquet source, one row group at a time. Everything here blocks. The free function
+//! `decode` turns an error or a panic of the decoder into the error for a damaged file.
 
 use std::{fs::File, io, iter::repeat_n, path::Path, sync::Arc};
 
@@ -29,7 +30,7 @@ const PROBE_ROWS: usize = 16;
 
 pub(super) struct ParquetFile {
     file: File,
-    types: Types,
+    types: Types, // The reader decodes to the schema `decoded`, and its batches are then cast to `returned`.
     /// With the columns from the path.
     pub(super) schema: SchemaRef,
     path_values: Vec<Option<String>>,
@@ -76,6 +77,7 @@ impl ParquetFile {
         });
         let (index, group) = found.ok_or_else(|| ParquetError::General(format!("it has no row {row}")))?;
         let offset = (row - (end - group.num_rows().unsigned_abs())) as usize;
+        // `rows` is the batch size. A column needs views if repeating its long dictionary values could exhaust memory.
         let Sizing { mut rows, needs_views, needs_probe } = Sizing::of(&self.file, group)?;
         let mut needs_views = needs_views.into_iter();
         let schema = map_leaves(&self.types.decoded, |field| as_view(field, needs_views.next() == Some(true)));

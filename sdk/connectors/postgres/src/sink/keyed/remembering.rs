@@ -103,7 +103,7 @@ impl Job<'_> {
         }
         for table in versioned(settings) {
             if Lookup::run(session, settings, table).await?.is_some_and(|lookup| lookup.has_table_of_0_4()) {
-                return Ok(true);
+                return Ok(true); // Release 0.4.0 has created a table of deleted keys, but recorded no choice.
             }
         }
         Ok(false)

@@ -171,7 +171,7 @@ impl Notes {
         let session = self.connect().await?;
         let changes = self.migrator().plan(&session, migration).await.map_err(target_error)?;
         if !changes.copies.is_empty() || changes.steps.iter().any(|step| step.need != Need::Optional) {
-            return Ok(false);
+            return Ok(false); // Only an `Optional` step is left out when the mirror does not follow the schema.
         }
         or_empty(self.write_history(&session, &migration.current).await)?;
         Ok(true)
@@ -211,6 +211,7 @@ impl Notes {
         session.begin("").await?;
         // The row's lock also keeps a replaced process from applying the migration after its successor.
         if if_pending.is_none() || self.remove(&session, migration.id).await? {
+            // The sink records its tables to notice a replacement. It forgets those that this drops or renames.
             let intact = IntactTables::read(&session, &self.settings).await?;
             self.migrator().apply(&session, migration, &mut Effects::default()).await?;
             intact.forget_replaced(&session, &self.settings).await?;

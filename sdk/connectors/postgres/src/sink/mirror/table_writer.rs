@@ -36,7 +36,7 @@ pub(super) struct TableWriter {
     has_copied_partitions: bool,
     /// An update or delete has arrived for a table without a replica identity.
     lacks_key: bool,
-    changes: NetChanges,
+    changes: NetChanges, // The net effect on each row. Its `stored_key` is `None` for a new row.
 }
 
 /// Rows in COPY's text format. In the order of these fields, no unique value is taken before it is free.
@@ -44,8 +44,8 @@ pub(super) struct TableWriter {
 struct Batches {
     is_truncated: bool,
     deletes: Vec<u8>,
-    updates: Vec<u8>,
-    replacements: Vec<u8>,
+    updates: Vec<u8>, // Applied in place. The last cell, unless NULL, has `u` for each large value that was not sent.
+    replacements: Vec<u8>, // Deleted and inserted again, as after a change of the key. This needs a unique key.
     inserts: Vec<u8>,
 }
 

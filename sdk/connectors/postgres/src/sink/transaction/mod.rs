@@ -59,7 +59,7 @@ pub(super) struct Transaction {
     pub(super) targets: Arc<Targets>,
     /// The number under which rows are staged, in [`Staging::Ledger`].
     stage_id: Option<i64>,
-    buffers: Runs<CopyTextRows>,
+    buffers: Runs<CopyTextRows>, // Runs of rows, each for one target, in the order of insertion.
     buffered_bytes: usize,
     copying: Option<Copying>,
     /// The binary formats of the targets that are locked. `None` if a column or a value has none.
@@ -74,8 +74,8 @@ pub(super) struct Transaction {
     /// Rows sent so far.
     pub(super) rows: u64,
     trial: Option<Trial>,
-    key_search: KeySearch,
-    pub(super) filled: FilledTables,
+    key_search: KeySearch,           // Whether it looks for duplicate keys in advance.
+    pub(super) filled: FilledTables, // The tables that this client has written rows to.
     /// `write_small` has written the marker of a direct commit, and no row has followed. `pre_commit` then has no work.
     is_marked: bool,
 }
@@ -115,9 +115,11 @@ impl Transaction {
             let Self { conn, settings, targets, .. } = self;
             let method = conn.begin(settings, txn).await?;
             if settings.maps_by_name() || settings.is_keyed() {
+                // Members of a `Composite` cannot see each other's rows, so their tables must be unrelated.
                 locks::check_other_members(conn.session(), targets, txn).await?;
             }
             if settings.is_keyed() {
+                // Takes advisory locks on the tables, by which writers that have deadlocked take turns.
                 self.deadline = settings.contention.take_turn(conn.session(), &targets.keyed_tables()).await?;
             }
             if settings.staging == Staging::Ledger {

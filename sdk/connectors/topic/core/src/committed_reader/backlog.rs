@@ -70,10 +70,9 @@ impl Backlog {
         if marker.outcome != Outcome::Committed {
             return None;
         }
-        // A reader in commit order delivers the whole transaction at its marker. For example, with a chunk at 5, the
-        // cursor at 7 and the marker at 9, the chunk is still unread, but was not among the supplied frames. So if the
-        // transaction's first frame (`marker.first`) is not after the cursor, use the prepare record's count. A reader
-        // in log order delivers each chunk at its own position, and has passed that chunk.
+        // A reader in commit order delivers the whole transaction at its marker. If its first frame is not after the
+        // cursor, some unread chunks may not have been supplied, so the prepare record gives the count. A reader in log
+        // order has already delivered those chunks.
         if self.order == Order::Commit && marker.first.is_some_and(|first| first <= self.cursor.at) {
             return marker.prepared;
         }

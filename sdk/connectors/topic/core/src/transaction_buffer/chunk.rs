@@ -140,7 +140,6 @@ impl Limits {
     }
 }
 
-/// The messages of the item that is being filled.
 #[derive(Debug, Default)]
 struct PendingMessages {
     messages: Vec<Message>,
@@ -170,8 +169,7 @@ impl PendingMessages {
 fn max_encoded_bytes(message: &Message) -> usize {
     let key = message.key.as_ref().map_or(0, |key| key.len() + LENGTH_BYTES);
     let headers: usize = message.headers.iter().map(|(name, value)| name.len() + value.len() + 2 * LENGTH_BYTES).sum();
-    // The first byte records whether the message has a key.
-    // Then come the key, the number of headers, the headers, the payload's length and the payload.
+    // In order: whether there is a key, the key, the number of headers, the headers, and the payload with its length.
     1 + key + LENGTH_BYTES + headers + LENGTH_BYTES + message.payload.len()
 }
 

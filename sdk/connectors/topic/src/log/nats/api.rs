@@ -23,16 +23,13 @@ use tokio::{sync::watch, time::timeout};
 use super::failure::RequestFailure;
 
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The most messages that one read requests.
 const MAX_MESSAGES: usize = 1000;
 /// The header that makes a publish conditional.
 const EXPECTED_SEQUENCE: &str = "Nats-Expected-Last-Subject-Sequence";
 const STATUS_NOT_FOUND: u16 = 404;
 const STATUS_END_OF_BATCH: u16 = 204;
 
-/// A message that was read from the stream.
 pub(super) struct StoredMessage {
-    /// Its stream sequence.
     pub(super) at: Position,
     pub(super) subject: String,
     pub(super) payload: Bytes,
@@ -52,7 +49,6 @@ pub(super) struct JetStreamApi {
 }
 
 impl JetStreamApi {
-    /// Waits for a response, unless the connection is lost or the server denies the subject.
     async fn await_response<T>(
         &self,
         subject: &str,

@@ -15,7 +15,6 @@ use super::{
     subjects::NatsTopic,
 };
 
-/// The key of the topic's id in the stream's metadata.
 const ID_KEY: &str = "ratified-topic-id";
 pub(super) const STREAM_NOT_FOUND: u64 = 10_059;
 const STREAM_NAME_IN_USE: u64 = 10_058;
@@ -41,7 +40,6 @@ fn required_settings(topic: &NatsTopic) -> Value {
     })
 }
 
-/// The settings that must be absent or `false`.
 const FORBIDDEN_SETTINGS: [&str; 8] =
     ["deny_purge", "allow_rollup_hdrs", "allow_msg_ttl", "no_ack", "sealed", "mirror", "sources", "subject_transform"];
 
@@ -83,7 +81,6 @@ pub(super) async fn open_or_create(
     }
     let id =
         topic_id(&info).ok_or_else(|| unsuitable(format!("its metadata has no {ID_KEY}; set that to a new UUID")))?;
-    // A message must fit the server's `max_payload` and both size limits of the stream.
     let limits = SIZE_LIMITS.iter().filter_map(|name| usize::try_from(limit(config, name)?).ok());
     let max_message_bytes = limits.fold(api.client.server_info().max_payload, usize::min);
     Ok((id.to_owned(), max_message_bytes))

@@ -1,4 +1,6 @@
-//! One attempt to stage a range of inputs in a new transaction.
+//! One attempt to stage a range of inputs in a new transaction. A *chunk* is the inputs of one call, and the `Stride`
+//! adapts its size. A *group* is the outputs of one input, which wait in `slots`. A piece with an `error_after_commit`
+//! ends where the job will stop, so it is not shortened here.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -55,13 +57,14 @@ impl<C: Checkpoints> Search<'_, C> {
         self.sent_end = inputs.start;
         self.written = Totals::default();
         self.rewind_state().await?;
+        // A probe omits the rejected inputs. The final pass stages their dead letters.
         let queue: Vec<_> = inputs.filter(|input| self.piece.is_final || !self.rejected.contains_key(input)).collect();
         // In an ordered sink, a postponed update would overwrite a later one.
         let may_postpone = !self.checkpoints.sink().sink().capabilities().is_ordered;
         let postponed = self.stage_in_order(&queue, may_postpone).await?;
         self.stage_postponed(postponed).await?;
         if let Some((input, count)) = self.partial {
-            self.stage_outputs(input, count).await?;
+            self.stage_outputs(input, count).await?; // A probe of one input's first outputs, for `outputs.rs`.
         }
         let sealed = self.checkpoints.sink().seal().await;
         sealed.map_err(|error| self.interrupt(error, None))
@@ -155,7 +158,7 @@ impl<C: Checkpoints> Search<'_, C> {
         } else if self.rejected.insert(input, error.clone()).is_some() {
             return Err(JobError::Rejected(self.rejection(input, error).await?).into());
         } else if self.rejected.len().is_multiple_of(LETTERS_PER_BUDGET_CHECK) {
-            self.check_budget(self.sent_end, Load::Established)?;
+            self.check_budget(self.sent_end, Load::Established)?; // Without the extra rule for a first load.
         }
         Ok(())
     }
@@ -200,6 +203,7 @@ impl<C: Checkpoints> Search<'_, C> {
             return Ok(Tried::Staged(Vec::new()));
         }
         // The sink can leave out a record only if that is all of an input, and its replacement goes to another sink.
+        // `firing` is set if the outputs are those of timers.
         let may_leave_out = self.rejects.traits.has_letter_sink && sent == portions.len() && self.firing.is_none();
         let mut left_out = Vec::new();
         let mut records = self.slots.take(portions.iter().filter_map(|portion| portion.slot));

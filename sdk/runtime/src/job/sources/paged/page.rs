@@ -84,7 +84,8 @@ impl<C> PagedPosition<C> {
         Self { version: VersionUpTo::default(), cursor, read: 0, digest: 0, seen: Seen::new(), whole: None, part: None }
     }
 
-    /// An earlier release would read the whole page again, so a position inside one has version 2.
+    /// `part` counts the records that a sink with a transaction per input has taken from the next page. An earlier
+    /// release would read the whole page again, so such a position has version 2.
     pub(super) fn with_part(mut self, part: Option<Part>) -> Self {
         self.version = VersionUpTo::clamped(if part.is_some() { 2 } else { 1 });
         self.part = part;

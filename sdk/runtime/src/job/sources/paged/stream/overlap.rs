@@ -34,7 +34,7 @@ const REMEDY: &str = "Then continue with `seek --to cursor:VALUE --forward` and 
 /// Searches a connection's pages for the last one that the job has read.
 struct Search<R, C> {
     cursor: C,
-    digest: u64,
+    digest: u64, // Of that page's `ends`: its number of records, and the first and the last one.
     /// Records that belong to the next page with a cursor.
     pending: Vec<R>,
     /// The records of the pages before those.
