@@ -1,4 +1,5 @@
-//! Writes a value as a datum of a schema.
+//! Writes a value as a datum of a schema. A *document* is the value of a field of Debezium's type `Json`.
+//! `Problem::Invalid` concerns one record, and `Problem::Mismatch` every record of its Rust type.
 
 use std::borrow::Cow;
 
@@ -47,8 +48,8 @@ impl Schema {
     }
 }
 
-/// The text for a `Json` field. A Rust string is that text. So is a string in a `Value` that is JSON or the
-/// placeholder.
+/// The text for a `Json` field. A Rust string is that text. So is a string in a `Value` (`OTHER_STRING`) that is JSON
+/// or the placeholder, which Debezium sends in place of a large value that an update has not changed.
 fn document(tree: &Tree) -> Result<Cow<'_, str>, Problem> {
     match tree.unnamed() {
         _ if tree.raw() == Some(QUOTED_PLACEHOLDER) => Ok(PLACEHOLDER.into()),
@@ -103,7 +104,7 @@ impl Encoder<'_> {
         let mut inner = Encoder { schema: self.schema, out: self.out, depth: self.depth + 1 };
         match (self.schema.node(index)?, tree.unnamed()) {
             (_, Tree::Text(_)) if tree.raw().is_some() && !self.schema.takes_document(index) => {
-                inner.write(&Tree::of(&tree.json()?)?, index)
+                inner.write(&Tree::of(&tree.json()?)?, index) // A `RawValue` is written as the value that it spells.
             }
             (Node::Union(branches), _) => inner.union(tree, branches),
             (Node::Record(_, fields), Tree::Fields(values)) => inner.record(fields, values),
@@ -175,7 +176,7 @@ impl Encoder<'_> {
     }
 
     fn variable_decimal(&mut self, text: &str) -> Option<()> {
-        let scale = decimal::scale_of(text);
+        let scale = decimal::scale_of(text); // Debezium's `VariableScaleDecimal` is a record of scale and digits.
         let bytes = decimal::parse(text, u32::MAX, scale, None)?;
         self.count(scale);
         self.bytes(&bytes, None)

@@ -43,7 +43,7 @@ impl Tree {
     pub(super) fn of<T: Serialize + ?Sized>(value: &T) -> Result<Self, Problem> {
         match JsonNumber::of(value) {
             Some(JsonNumber::Long(digits)) => return Ok(Self::Named(LONG_NUMBER, Self::Text(digits).into())),
-            Some(number) => return number.serialize(Builder),
+            Some(number) => return number.serialize(Builder), // A `serde_json::Number` under `arbitrary_precision`.
             None => {}
         }
         Ok(match value.serialize(Builder)? {

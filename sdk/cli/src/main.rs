@@ -81,12 +81,10 @@ async fn run(global: &GlobalArgs, command: Command) -> Result<(), Failure> {
         Command::Audit { limit, follow: true, after } => commands::audit::follow(api, printer, after, limit).await,
         Command::Watch { prefix } => commands::watch::run(api, printer, prefix).await,
         Command::Top { every } => commands::top::run(api, printer, &global.url, every).await,
-        // Handled above.
-        Command::Completions { .. } => Ok(()),
+        Command::Completions { .. } => Ok(()), // Handled above.
     }
 }
 
-/// Builds the HTTP client from the global flags. It sends no request yet.
 fn api_client(global: &GlobalArgs) -> Result<CoordinatorApi, Failure> {
     // A command makes one call at a time, so request batching is turned off.
     let mut options =

@@ -77,7 +77,6 @@ fn after_ms_or_default<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Tim
     Option::deserialize(deserializer).map(|given| given.unwrap_or(default_after_ms()))
 }
 
-/// Deserializes `everyMs`, and treats `null` as the default.
 fn every_ms_or_default<'de, D: Deserializer<'de>>(deserializer: D) -> Result<TimeoutMs, D::Error> {
     Option::deserialize(deserializer).map(|given| given.unwrap_or(default_every_ms()))
 }

@@ -64,9 +64,7 @@ pub struct TimeoutMs(u64);
 impl TimeoutMs {
     /// The default timeout of `begin`: one minute.
     pub const DEFAULT: Self = Self(60_000);
-    /// The default delay between `prepare` and the first check-back.
     pub(crate) const DEFAULT_CHECK_DELAY: Self = Self(6000);
-    /// The default interval between check-backs.
     pub(crate) const DEFAULT_CHECK_INTERVAL: Self = Self(30_000);
 
     /// Returns the timeout in milliseconds.
@@ -160,7 +158,6 @@ impl TryFrom<Vec<ParticipantName>> for ParticipantSet {
 }
 
 impl From<ParticipantName> for ParticipantSet {
-    /// Creates a set with one participant.
     fn from(name: ParticipantName) -> Self {
         Self(BTreeSet::from([name]))
     }

@@ -24,7 +24,6 @@ pub(crate) fn offset_list(
     Ok(list)
 }
 
-/// Returns the first offset and the end offset of a partition, from its leader.
 pub(crate) fn ends_of<C: ClientContext>(
     client: &Client<C>,
     (topic, partition): (&str, i32),

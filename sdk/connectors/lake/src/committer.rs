@@ -71,7 +71,7 @@ struct ClientState {
     verified: Option<Receipt>,
     /// The transaction that this committer has just appended at its first attempt, and the number of its files.
     appended: Option<(TxnId, usize)>,
-    /// The `Table::lineage` at the last search for overwritten commits. A new lineage needs a new search.
+    /// The `Table::lineage` at the last search for overwritten commits. It changes if a version may be overwritten.
     searched: Option<u64>,
     commits: u64,
 }
@@ -137,7 +137,7 @@ impl LakeCommitter {
         self.append(view, name, txn, &note, EarlierAttempt::Possible).await.map(Round::Attempted)
     }
 
-    /// Steps 4 and 5.
+    /// Steps 4 and 5. `publish` copies the files, and returns `Possible` if a copy may have existed before.
     async fn append(
         &self,
         view: &View,
@@ -155,7 +155,7 @@ impl LakeCommitter {
 
         let table = table.clone();
         let hooks = &self.target.settings.hooks;
-        let record = pins::record_for_append(&self.target, &*table, client, txn);
+        let record = pins::record_for_append(&self.target, &*table, client, txn); // A decision to store with it.
         let layout = note.layout.clone();
         let files = note.files.clone();
         let append = Append { key: staging.key.clone(), txn_id: txn, layout, files, record };

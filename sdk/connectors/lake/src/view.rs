@@ -52,7 +52,7 @@ impl View {
     }
 
     /// Loads the table and compares it with `known`, an earlier state, or else with the latest receipt. A state that
-    /// has just passed this check is not compared with the receipts again. `None` if the table does not exist.
+    /// has just passed this check (`intact`) is not compared again. `None` if the table does not exist.
     pub(crate) async fn inspect(
         target: &Target,
         client: &ClientName,

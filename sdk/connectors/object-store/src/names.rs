@@ -1,4 +1,4 @@
-//! Formats and parses the keys of objects and markers.
+//! Formats and parses the keys of objects and markers. A *marker* records a multipart upload's id for an abort.
 
 use std::{fmt, sync::Arc};
 
@@ -34,7 +34,6 @@ impl Layout {
         self.path(RESERVED)
     }
 
-    /// Returns a client's staging folder, which has one folder per transaction.
     pub(super) fn client_folder(&self, client: &ClientName) -> Path {
         self.path(&format!("{RESERVED}/{client}"))
     }
@@ -54,7 +53,6 @@ impl Layout {
         self.path(&format!("{RESERVED}/{client}/{txn_id}"))
     }
 
-    /// The marker, or the staged file, of one file.
     pub(super) fn staged(&self, client: &ClientName, txn_id: TxnId, number: FileNumber) -> Path {
         self.path(&format!("{RESERVED}/{client}/{txn_id}/{number}"))
     }
@@ -141,7 +139,7 @@ impl fmt::Display for FileNumber {
 pub(super) struct ObjectKey {
     layout: Layout,
     folder: Folder,
-    slot: Slot,
+    slot: Slot, // The index of the worker that began the transaction.
     txn_id: TxnId,
     client: u32,
     number: FileNumber,

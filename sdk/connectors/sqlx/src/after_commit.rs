@@ -112,6 +112,7 @@ impl AfterCommit {
         self.callbacks.iter().map(|prepare| prepare(positions)).collect()
     }
 
+    /// Notifies after a commit. After an error, keeps the notifications under the id that the new marker adds.
     pub(crate) fn finish(&self, notifications: Vec<Notification>, marker: Marker<'_>, has_committed: bool) {
         if has_committed || notifications.is_empty() {
             return send(notifications);

@@ -36,7 +36,7 @@ pub(crate) struct Control<D: Driver> {
     pub(crate) home: OnceCell<Home>,
     /// Stands in for `home` while the table does not exist.
     pub(crate) no_home: Home,
-    pub(crate) lease: Lease<D>,
+    pub(crate) lease: Lease<D>, // A connection that is kept between commits, in an empty transaction.
     /// The table's last token, which changes if it is recreated, and an SQL condition that holds while it is valid.
     pub(crate) token: Mutex<Option<(String, String)>>,
     /// The sink is a job's dead-letter sink, with any handler.
@@ -50,7 +50,7 @@ pub(crate) struct Control<D: Driver> {
 /// What the SQL sinks of one job share.
 pub(crate) struct Job<D: Driver> {
     pub(crate) name: ClientName,
-    pub(crate) deciding: Arc<Deciding<D>>,
+    pub(crate) deciding: Arc<Deciding<D>>, // The open transactions, which also store snapshots and spooled letters.
     output: Arc<OnceLock<Weak<Control<D>>>>,
 }
 
@@ -133,7 +133,7 @@ impl<D: Driver> Control<D> {
             let why = format!("the pool has max_connections({size}); raise it to at least {MIN_CONNECTIONS}");
             return Err(SinkError::unusable(why));
         }
-        self.lease.end_after(Duration::ZERO).await;
+        self.lease.end_after(Duration::ZERO).await; // Returns a kept connection to the pool.
         let connection = Connection::acquire(&self.pool).await.map_err(|mut failure| {
             // A password that has worked may be in the middle of its rotation.
             if failure.kind == Kind::Login && self.has_connected.load(Relaxed) {
@@ -173,7 +173,7 @@ impl<D: Driver> Control<D> {
     /// Runs statements in a transaction of their own. A write takes one request, so a frozen process cannot hold its
     /// locks.
     ///
-    /// During a failover, the writer's address may lead to a standby. Its old marker would look like lost output.
+    /// A failover may lead to a standby, whose old marker would look like lost output. It fails with a conflict here.
     pub(crate) async fn run(&self, sql: &str) -> Result<Reply, SinkError> {
         let mut connection = self.connect().await?;
         let request = format!("{}; {}; {sql}; COMMIT", D::Dialect::begin_control(), D::Dialect::REQUIRE_PRIMARY);
@@ -358,6 +358,7 @@ impl<D: Driver> Control<D> {
         Ok(())
     }
 
+    /// The client's records in control tables that may have its position (`doubtful`), or else in another kind of sink.
     pub(crate) async fn other_records(
         self: Arc<Self>,
         client: ClientName,

@@ -2,6 +2,7 @@
 //!
 //! A marker has the program's spelling of the table. In PostgreSQL, a token row also has the table's id, which survives
 //! a move to another schema. Without a valid id, an unqualified spelling means the schema of the control tables.
+//! A *token* changes if its table is recreated. The marker's `target_id` is the token at the last direct commit.
 
 use ratified_runtime::{TxnId, spi::MarkerSummary};
 
@@ -66,7 +67,7 @@ pub(crate) fn tokens_in(rows: &[(String, String)]) -> impl Iterator<Item = (&str
 /// What one marker table has about a job.
 #[derive(Debug)]
 pub(crate) struct Recorded {
-    pub(crate) control: Table,
+    pub(crate) control: Table, // The marker table itself.
     pub(crate) marker: MarkerSummary,
     /// The names and values of its token rows.
     pub(crate) tokens: Vec<(String, String)>,

@@ -75,7 +75,7 @@ impl<D: Driver> StateStore for Store<D> {
         let Some(job) = self.0.job() else { return self.write_alone(&object).await.map_err(Cause::new) };
         match job.deciding.attach(&self.0.pool, client, object) {
             Some(object) => self.write_alone(&object).await.map_err(Cause::new),
-            None => Ok(()),
+            None => Ok(()), // The client's open transaction has taken the object, and writes it with its commit.
         }
     }
 

@@ -66,8 +66,7 @@ impl Topic {
             Consumed::Nothing | Consumed::Unregistered => LaneRequest::Unregister,
         };
         match self.buffer(LaneName::Consumer(consumer.clone())).request(request).await {
-            // The append changed nothing, usually because the log is full. The log may be able to store the progress
-            // elsewhere.
+            // The append changed nothing, usually because the log is full. The log may store the progress elsewhere.
             Err(full @ SinkError::Retry { certainty: Certainty::Determinate, .. }) => {
                 match self.log().defer_progress(consumer, consumed).await {
                     Ok(true) => Ok(()),
@@ -82,7 +81,7 @@ impl Topic {
     }
 
     async fn try_trim(&self, keep_from: Option<Position>) -> Result<Position, SinkError> {
-        self.log().flush_progress().await?;
+        self.log().flush_progress().await?; // Appends the progress that `record_progress` has stored elsewhere.
         let bounds = self.log().bounds().await?;
         let lanes = self.log().lanes().await?;
         if keep_from.is_none() && !self.has_named_consumer(&lanes).await? {

@@ -28,8 +28,7 @@ use crate::{
     value::{Labels, ParticipantSet, Payload, TimeoutMs},
 };
 
-/// Returns the operations of a multi-client batch, all of them `Ok`. Returns `None` if the body or any operation is
-/// invalid.
+/// Returns the operations of a multi-client batch, all of them `Ok`, or `None` if anything is invalid.
 pub(crate) fn try_parse_operations(body: &[u8]) -> Option<Vec<Result<ManyItem, Problem>>> {
     // Serde would also deserialize a struct from an array of its field values.
     let is_object = body.iter().find(|b| !b.is_ascii_whitespace()) == Some(&b'{');
@@ -98,7 +97,6 @@ enum Member<T> {
 }
 
 impl<T> Member<T> {
-    /// Returns the value, if there is one, and leaves the field `Absent`.
     fn take(&mut self) -> Option<T> {
         match std::mem::take(self) {
             Self::Given(value) => Some(value),
@@ -114,7 +112,6 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Member<T> {
 }
 
 impl Members<'_> {
-    /// Builds the operation that `op` names. Returns `None` if it is invalid, or has a field of another operation.
     fn into_item(mut self) -> Option<ManyItem> {
         let op = match self.op {
             "begin" => BatchOp::Begin(BeginRequest {
@@ -153,7 +150,6 @@ impl Members<'_> {
         Some(ManyItem { client_name, item: BatchItem { txn_id, op } })
     }
 
-    /// Returns whether every optional field is absent or has been taken. A remaining one is unknown to this operation.
     fn are_all_fields_taken(&self) -> bool {
         // The pattern has no `..`, so that a new field cannot be forgotten here.
         matches!(

@@ -58,7 +58,7 @@ pub(crate) struct OwnLoop {
     pub(crate) sink: DynJobSink,
     builder: DynSinkBuilder,
     embedded: Option<EmbeddedCoordinator>,
-    standby: Option<Box<Standby>>,
+    standby: Option<Box<Standby>>, // Set for a replica. Its `take` waits for this replica's turn, and opens the sink.
 }
 
 type Call<'a, T> = BoxFuture<'a, Result<T, RuntimeError>>;
@@ -71,7 +71,7 @@ pub(crate) fn with_remedy(error: RuntimeError) -> RuntimeError {
 async fn supervised<T>(embedded: Option<&EmbeddedCoordinator>, call: Call<'_, T>) -> Result<T, RuntimeError> {
     tokio::select! {
         biased;
-        result = reported(call) => result.map_err(with_remedy),
+        result = reported(call) => result.map_err(with_remedy), // `reported` prints warnings without a logger.
         Some(cause) = OptionFuture::from(embedded.map(EmbeddedCoordinator::failed)) => Err(RuntimeError::Setup(cause)),
     }
 }
@@ -88,7 +88,7 @@ impl OwnLoop {
         start: Start,
         embedded: Option<EmbeddedCoordinator>,
     ) -> Call<'static, Self> {
-        builder.settings.keeps_records = true;
+        builder.settings.keeps_records = true; // So that an error can name the record that the sink has rejected.
         boxed(async move {
             let opening = boxed(open_first(builder.clone(), client, start));
             match supervised(embedded.as_ref(), opening).await {
@@ -138,7 +138,7 @@ impl OwnLoop {
         let reopening = boxed(async move {
             match (boxed(reopen(sink, builder.clone())).await, standby) {
                 (Err(error), Some(standby)) if is_taken(&error) => {
-                    *sink = standby.take().await?;
+                    *sink = standby.take().await?; // Another replica has fenced this one.
                     Ok(())
                 }
                 (result, _) => result,
@@ -158,7 +158,8 @@ impl OwnLoop {
     }
 }
 
-/// Checks the setup without fencing a running owner. Returns the earlier setup, if the position must move from it.
+/// Checks the setup without fencing a running owner. If the job is moving its state into the destination, and its
+/// earlier coordinator or sink has the newer state, returns the builder for that earlier setup.
 pub(super) async fn check_beside_owner(
     builder: &DynSinkBuilder,
     client: &ClientName,

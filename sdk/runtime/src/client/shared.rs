@@ -162,7 +162,6 @@ impl Shared {
         }
     }
 
-    /// Translates the error of a call on transaction `id`. Errors of the whole client, such as fencing, come first.
     pub(super) fn map_api_error(&self, id: TxnId, error: ApiError) -> TxnError {
         let error = self.map_fatal_error(error);
         let TxnError::Coordinator(ApiError::Rejected(problem)) = &error else { return error };
@@ -182,7 +181,6 @@ impl Lease {
         self.client.map_api_error(self.id, error)
     }
 
-    /// Ends the lease without leaving the transaction to `recover`.
     pub(super) fn mark_finished(mut self) {
         self.is_finished = true;
     }

@@ -36,8 +36,6 @@
 //!   of the group finish its messages.
 //! * The check callback must record an abort in the database before returning it, so that a running local transaction
 //!   cannot commit afterwards. `DecisionRow` in `ratified-postgres` does this.
-//! * If one [`Half::commit`] of an instance returns before another is called, their messages are published in that
-//!   order.
 //! * The credential needs the permission `write` on the client names `<group>~*`, and `enlist` and `apply`
 //!   on the group.
 //!
@@ -49,8 +47,8 @@
 //!
 //! # Order
 //!
-//! * An instance publishes its messages in the order of their commits, unless those overlap. In Kafka, this holds
-//!   within a partition.
+//! * If one [`Half::commit`] of an instance returns before another is called, their messages are published in that
+//!   order. In Kafka, this holds within a partition.
 //! * Overlapping commits, and those of different instances, have no order.
 //! * If an instance stalls, another one takes over its decided messages and keeps their order. Newer messages of other
 //!   instances can be published before them, including those of a replacement that has a different name.
@@ -149,10 +147,8 @@ struct Instance<S: TwoPhaseSink> {
     group: ParticipantName,
     /// `<group>~<instance>`: the client that owns this instance's transactions at the coordinator.
     client: ClientName,
-    /// The client's epoch. A later process with the same name gets a higher one, which fences this process.
     epoch: Epoch,
     sink: S,
-    /// The part of the sink that commits and aborts staged records.
     committer: S::Committer,
     coordinator: CoordinatorApi,
     settings: Settings,

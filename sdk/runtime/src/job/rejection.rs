@@ -97,7 +97,7 @@ pub(super) fn blamed(error: &JobError) -> Option<Arc<Blamed>> {
     match error {
         // The step has been retried for several seconds.
         JobError::Transform(cause) | JobError::Timer(cause) => cause.input().cloned(),
-        _ if error.is_temporary() => error.blockage()?.input().cloned(),
+        _ if error.is_temporary() => error.blockage()?.input().cloned(), // One record may block the sink.
         JobError::Rejected(rejection) => rejection.input.clone(),
         JobError::Source(cause) | JobError::Runtime(RuntimeError::Sink { error: SinkError::Rejected(cause), .. }) => {
             cause.input().cloned()

@@ -183,7 +183,6 @@ fn acquire_file_lock(path: &Path) -> Result<File, PendingError> {
     }
 }
 
-/// Runs file I/O on Tokio's blocking pool. If the task panics or is cancelled, returns an I/O error for `path`.
 async fn run_blocking<T: Send + 'static>(
     path: PathBuf,
     work: impl FnOnce() -> Result<T, PendingError> + Send + 'static,

@@ -18,7 +18,6 @@ pub(super) type Handle<H> = <Sink<H> as TwoPhaseSink>::Handle;
 /// The client of checks that need only one.
 pub(super) const CLIENT: &str = "testkit.sink.0";
 
-/// A fresh location and the check that uses it.
 pub(super) struct Scene<'h, H: SinkHarness> {
     pub(super) harness: &'h H,
     pub(super) at: H::Location,
@@ -26,7 +25,6 @@ pub(super) struct Scene<'h, H: SinkHarness> {
     ids: IdSource,
 }
 
-/// One simulated process that writes to the location.
 pub(super) struct Process<H: SinkHarness> {
     pub(super) writer: <Sink<H> as TwoPhaseSink>::Writer,
     pub(super) committer: <Sink<H> as TwoPhaseSink>::Committer,
@@ -51,7 +49,6 @@ impl<'h, H: SinkHarness> Scene<'h, H> {
         Failure { behaviour: self.behaviour, seen: seen.into() }
     }
 
-    /// Unwraps the result of a call that must succeed, or returns a failure that names the call.
     pub(super) fn ok<T, E: Display>(&self, call: &str, result: Result<T, E>) -> Result<T, Failure> {
         result.map_err(|error| self.failure(format!("{call}: {error}")))
     }
@@ -85,7 +82,6 @@ impl<'h, H: SinkHarness> Scene<'h, H> {
         numbers.into_iter().map(|number| self.harness.record(number)).collect()
     }
 
-    /// Stages records under a transaction, with one write each, and calls `pre_commit`.
     pub(super) async fn stage_as(
         &self,
         process: &mut Process<H>,
@@ -102,7 +98,6 @@ impl<'h, H: SinkHarness> Scene<'h, H> {
         Ok(Staged { txn, handle })
     }
 
-    /// Stages records under a new transaction of [`CLIENT`].
     pub(super) async fn stage(
         &mut self,
         process: &mut Process<H>,
@@ -112,7 +107,6 @@ impl<'h, H: SinkHarness> Scene<'h, H> {
         self.stage_as(process, txn, numbers).await
     }
 
-    /// Commits a transaction for the first time.
     pub(super) async fn commit(&self, process: &Process<H>, staged: &Staged<Handle<H>>) -> Result<(), Failure> {
         match self.ok("commit", process.committer.commit(&staged.txn, &staged.handle).await)? {
             Committed::Now => Ok(()),
@@ -144,7 +138,6 @@ impl<'h, H: SinkHarness> Scene<'h, H> {
         self.ok("abort without a handle", process.committer.abort(txn, None).await)
     }
 
-    /// Exactly these records are visible, in this order.
     pub(super) async fn expect_visible(&self, when: &str, expected: &[u64]) -> Result<(), Failure> {
         let visible = self.ok("SinkHarness::visible failed", self.harness.visible(&self.at).await)?;
         self.compare_visible(when, &visible, expected)
@@ -164,7 +157,6 @@ impl<'h, H: SinkHarness> Scene<'h, H> {
         Err(self.failure(format!("{when}, {} are visible, expected {}", brief(visible), brief(expected))))
     }
 
-    /// Exactly these transactions of the client are staged.
     pub(super) async fn expect_staged(
         &self,
         process: &Process<H>,
@@ -183,7 +175,6 @@ impl<'h, H: SinkHarness> Scene<'h, H> {
         Err(self.failure(format!("{when}, list_staged({client}) returned {listed:?}, expected {expected:?}")))
     }
 
-    /// Exactly these transactions of the client are listed as visible, in this order.
     pub(super) async fn expect_listed_visible(
         &self,
         process: &Process<H>,
@@ -200,7 +191,6 @@ impl<'h, H: SinkHarness> Scene<'h, H> {
     }
 }
 
-/// Returns the transaction's context as the next owner of its client would pass it.
 pub(super) fn by_next_owner(txn: &TxnContext) -> TxnContext {
     let epoch = Epoch::new(txn.epoch.as_u64().saturating_add(1));
     TxnContext { epoch, ..txn.clone() }

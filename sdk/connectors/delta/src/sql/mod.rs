@@ -74,7 +74,7 @@ pub(crate) fn default_value(sql: &str, column: &DataType) -> Option<Value> {
         (Scalar::Null, _) => Value::Null,
         (Scalar::Boolean(value), _) => json!(value),
         (Scalar::Text(text), _) => json!(text),
-        (Scalar::Exact(units, 0), _) => json!(i64::try_from(units).ok()?),
+        (Scalar::Exact(units, 0), _) => json!(i64::try_from(units).ok()?), // An unscaled value and its scale.
         (Scalar::Exact(units, scale), DataType::Decimal128(..)) => json!(format!("{units}e-{scale}")),
         (number @ (Scalar::Exact(..) | Scalar::Float(_)), _) if column.is_floating() => json!(number.to_float()?),
         (Scalar::Time(micros), _) => {

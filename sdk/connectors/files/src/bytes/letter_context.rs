@@ -69,7 +69,7 @@ impl FileFacts {
         Some(columns_checksum(&header.columns, header.delimiter))
     }
 
-    /// Distinguishes this line from the same line of another file with this name.
+    /// Distinguishes this line from that of another file with this name, in a letter's id. 0 within the file's start.
     pub(crate) fn origin(&self, line: u64) -> u32 {
         self.start.filter(|_| line > START_LINES as u64).unwrap_or(0)
     }

@@ -12,7 +12,7 @@ use crate::{FilePosition, FileSourceError};
 /// One pass over the unread part of a file.
 #[derive(Debug, Clone)]
 pub(super) struct Visit {
-    pub(super) start: Current,
+    pub(super) start: Current, // The file's name and identity, and the position at which the visit begins.
     /// The end of the records returned so far.
     pub(super) reached: FilePosition,
     pub(super) stamp: u64,
@@ -41,7 +41,7 @@ impl Visit {
     /// The visit that a stored position is in. Its size is 0 until its file is found.
     pub(super) fn restored(start: Current) -> Self {
         let reached = start.at;
-        let stamp = start.identity.map_or(0, removed);
+        let stamp = start.identity.map_or(0, removed); // This stamp forces another visit, wherever the file is found.
         Self { start, reached, stamp, etag: None, size: 0, is_fresh: false, outcome: None, failure: None }
     }
 

@@ -65,7 +65,7 @@ impl OnRewrite {
     /// An upload replaces an object as a whole, and a repeated one is no new delivery.
     pub(super) fn classify_object(self, old: &Entry, content: Content) -> Verdict {
         match self {
-            _ if old.end.offset == 0 => Verdict::New,
+            _ if old.end.offset == 0 => Verdict::New, // Nothing was read under this name.
             Self::ReadAgain if content.length > old.end.offset => Verdict::New,
             _ if content.starts_as_read => Verdict::Continue,
             Self::Resume => Verdict::Overwritten,
@@ -75,8 +75,9 @@ impl OnRewrite {
     }
 
     pub(super) fn classify(self, old: &Entry, file: &Found, content: Content) -> Verdict {
-        let is_in_place = file.is_file_of(old);
+        let is_in_place = file.is_file_of(old); // The identity is the same, so the file was not replaced.
         let has_inode = file.traits.inode == old.traits.inode;
+        // `traits.first` is the hash of the old file's first record, or 0 if that is unknown.
         let may_start_alike = content.first == old.traits.first || content.first == 0 || old.traits.first == 0;
         match self {
             _ if old.end.offset == 0 => Verdict::New,

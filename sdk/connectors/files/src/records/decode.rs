@@ -12,7 +12,7 @@ pub(crate) struct Demand<'a, T> {
     pub(crate) records: usize,
     /// Whether a record may hold several rows.
     pub(crate) is_batched: bool,
-    /// If set, the call may return only [encoded](FileRecord::into_read) records instead.
+    /// The sink's encoder. If it is set, the call may [encode](FileRecord::into_read) its records with it: all or none.
     pub(crate) format: Option<&'a BlockFormat<FileRecord<T>>>,
 }
 
@@ -89,7 +89,7 @@ pub(crate) trait Decode<T>: Reader {
     {
         let grown = match self.input().seek(to) {
             Err(grown @ FileSourceError::Grown { .. }) => grown,
-            result => return result,
+            result => return result, // Only `Grown` means that a last line without a line end has been extended.
         };
         let mut at = FilePosition::default();
         let mut unreadable_start = None;
@@ -170,8 +170,8 @@ pub(crate) fn fill<R: Reader + ?Sized, T>(
 ) -> Result<(Vec<T>, FilePosition), FileSourceError> {
     let mut records = Vec::with_capacity(max_records.min(4096));
     let mut position = start;
-    reader.input().poll();
-    let decoded_before = reader.input().decoded_bytes;
+    reader.input().poll(); // Allows reading past the end of the file as it was last seen.
+    let decoded_before = reader.input().decoded_bytes; // The size of a binary file's rows in memory.
     while records.len() < max_records {
         let before = records.len();
         let decoded = reader.input().decoded_bytes.saturating_sub(decoded_before);

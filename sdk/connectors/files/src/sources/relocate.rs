@@ -1,5 +1,7 @@
 //! Moves the position in one file for an operator, as `seek` and `skip` do, and checks whether a range can be read
-//! again. Blocks.
+//! again. Blocks. A `Replacement` says whether the file now under the name has records of the one that was read: none
+//! (`New`), none although that one was not read to its end (`Premature`), only its first ones (`Shortened`) or some
+//! (`Overlapping`). `sample.leave()` forgets the sampled lines, and `note_replaced` remembers how far a file was read.
 
 use std::{cmp::Ordering, path::PathBuf, sync::Arc};
 
@@ -75,8 +77,7 @@ impl<T: Send + 'static> FileView<T> {
         moved
     }
 
-    /// Moves to the start of the file that has replaced the one at `at`. Fails if that would lose records: the old file
-    /// was not read to its end (`Premature`), or the new one has only its start (`Shortened`).
+    /// Moves to the start of the file that has replaced the one at `at`. Fails if that would lose records.
     fn next_file(&mut self, at: &FilePosition) -> Moved {
         let Some(Comparison { replacement, .. }) = self.replaced(at).map_err(FileSourceError::into_cause)? else {
             return Ok(None);
@@ -90,7 +91,8 @@ impl<T: Send + 'static> FileView<T> {
         Ok(Some(moved))
     }
 
-    /// Moves past the lines of a changed file that may have been read already.
+    /// Moves past the first `lines` of a changed file, which may have been read already. The old records seem to end at
+    /// line `end`. With `is_earlier`, they were read from a file that had the name before the last one.
     fn past_change(&mut self, at: &FilePosition) -> Moved {
         let Ok(Some(Comparison { replacement, lines, end, is_earlier })) = self.replaced(at) else { return Ok(None) };
         self.sample.note_replaced(at.offset, at.crc32);
@@ -191,8 +193,8 @@ impl<T: Send + 'static> FileView<T> {
     pub(crate) fn can_replay(&self, from: Option<FilePosition>, to: FilePosition) -> Result<Replay, FileSourceError> {
         let path = self.path.display();
         let is_present = |opened: Result<(), FileSourceError>| match opened {
-            Err(error) if error.is_moved() => Ok(false),
-            Err(FileSourceError::Grown { .. }) => Ok(true),
+            Err(error) if error.is_moved() => Ok(false), // The path has lost the content that was read.
+            Err(FileSourceError::Grown { .. }) => Ok(true), // Only its unterminated last line was extended.
             opened => opened.map(|()| true),
         };
         let is_whole = match from {
@@ -202,7 +204,7 @@ impl<T: Send + 'static> FileView<T> {
         };
         Ok(match from {
             _ if !is_whole => Replay::Gone(format!("the earlier content of {path}")),
-            // A generation between the two may have been removed.
+            // The positions are in different rotated files, and one between the two may have been removed.
             Some(from) if self.file_of(from)? != self.file_of(to)? => Replay::Unknown,
             None if self.sample.has_earlier_files => Replay::Gone(format!("the earlier files named {path}")),
             None if self.log().generations().is_ok_and(|rotated| !rotated.is_empty()) => Replay::Unknown,

@@ -66,11 +66,11 @@ fn partitions_in(list: &TopicPartitionList) -> Vec<Partition> {
 
 struct Context {
     events: UnboundedSender<Event>,
-    offsets: GroupOffsets,
+    offsets: GroupOffsets, // Those whose output is visible. They are committed to the group only for lag monitoring.
     has_revoked: AtomicBool,
     group: Arc<str>,
-    identity: Identity,
-    foreign: Gauge,
+    identity: Identity, // The job's coordinator store and destination, which distinguish it from another job.
+    foreign: Gauge,     // Counts the members that hold partitions and are not Ratified jobs.
     foreign_warning: LogLimiter,
     inspect_at: Mutex<Instant>,
 }
@@ -89,7 +89,7 @@ impl Context {
                 list.add_partition_offset(&partition.0, partition.1, Offset::Offset(*next))?;
             }
         }
-        let stamp = self.identity.stamp();
+        let stamp = self.identity.stamp(); // Shows whose offsets these are, also while the job is stopped.
         list.elements().iter_mut().for_each(|element| element.set_metadata(&stamp));
         if list.count() == 0 { Ok(()) } else { consumer.commit(&list, CommitMode::Async) }
     }

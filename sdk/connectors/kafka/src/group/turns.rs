@@ -85,10 +85,11 @@ const CONCURRENCY: usize = 16;
 const CONCURRENT_CHECKS: usize = 4;
 const WATCH_INTERVAL: Duration = Duration::from_secs(30);
 
-pub(super) type Stored = StoredPosition<KafkaPosition>;
+pub(super) type Stored = StoredPosition<KafkaPosition>; // It `is_settled` if its client has no unfinished transaction.
 
 pub(super) struct Clients {
     pub(super) group: Arc<str>,
+    /// Its `recover` fences a client's owner, finishes its transactions and returns the final position.
     pub(super) positions: SplitPositions,
 }
 
@@ -242,7 +243,7 @@ pub(super) async fn watch(
     writers: Vec<Partition>,
     is_temporary: impl Fn(&JobError) -> bool,
 ) -> JobError {
-    let mut is_covered = writers.is_empty();
+    let mut is_covered = writers.is_empty(); // `last_write` below is a client's last commit with output.
     while !is_covered {
         tokio::time::sleep(WATCH_INTERVAL).await;
         let clients = clients();

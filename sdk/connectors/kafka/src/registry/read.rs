@@ -27,6 +27,8 @@ impl Schemas {
         self
     }
 
+    /// With `Needed::Later`, the source only checks that the record cannot stop the job, and `Deferred` leaves the
+    /// decoding to the transform's thread. `Invalid` is a dead letter, and `Mismatch` stops the job.
     #[inline]
     fn decode<T: DeserializeOwned>(
         &self,
@@ -48,14 +50,14 @@ impl Schemas {
             None if self.registry.as_ref().is_some_and(|registry| registry.dead_letter_ids.contains(&id)) => {
                 Err(Problem::Invalid("it is listed in dead_letter_schema".to_owned()))
             }
-            None => return Err(Undecoded::NeedsSchema(part, id)),
+            None => return Err(Undecoded::NeedsSchema(part, id)), // The schema has not been fetched yet.
             Some((plan, _)) if may_defer && plan.fits_rust_type() => return Err(Undecoded::Deferred),
             Some((plan, Registered::Avro(schema))) if language == AVRO => {
                 // Confluent's serializers write no length for this schema.
                 let datum = schema.is_bytes().then(|| with_length(payload));
                 read_datum_with(schema, datum.as_deref().unwrap_or(payload), self.options).map(|(value, visited)| {
                     if may_defer {
-                        plan.mark_read(visited);
+                        plan.mark_read(visited); // Once every node of the schema has been read, it `fits_rust_type`.
                     }
                     value
                 })

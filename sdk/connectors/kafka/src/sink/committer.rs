@@ -7,7 +7,7 @@
 //! 4. Remove the staged rows.
 //!
 //! A [`Link`] holds the producer and the markers of one client. Direct commits are finished in
-//! [`settle`](super::settle).
+//! [`settle`](super::settle). The client's producer is *lent* while it is with a direct writer, or kept for the next.
 
 use std::{
     collections::BTreeMap,
@@ -178,7 +178,7 @@ impl SinkCommitter for KafkaCommitter {
                 (link, is_proved)
             }
         };
-        link.verified = Outputs::default();
+        link.verified = Outputs::default(); // The next marker carries over only the output offsets that pass below.
         if !is_proved {
             // A commit without rows has nothing to lose.
             let has_rows = handle.is_some_and(|handle| handle.rows > 0);
@@ -188,7 +188,7 @@ impl SinkCommitter for KafkaCommitter {
         blocking(move || {
             let reader = settings.readers.uncommitted.for_queries()?;
             let verified = link.log.state.marker.outputs.clone().verify(&reader, &settings.topics)?;
-            read_back::check_once(&settings, &link.owner, &verified)?;
+            read_back::check_once(&settings, &link.owner, &verified)?; // Finds rows that Kafka has aborted afterwards.
             link.verified = verified;
             Ok(())
         })
@@ -284,7 +284,8 @@ impl KafkaCommitter {
         )))
     }
 
-    /// Returns the client's link, after a fence if nothing else would end the aborted Kafka transaction.
+    /// Returns the client's link, after a fence if nothing else would end the aborted Kafka transaction. A link that
+    /// `is_ready` has a producer, and so has fenced. Reading passes a marker only once its Kafka transaction has ended.
     async fn end_open_txn(&self, client: &ClientName, direct: Option<&DirectMarker>) -> Result<LockedLink, SinkError> {
         let link = self.link(client).await;
         if link.is_lent() {
@@ -390,6 +391,7 @@ impl KafkaCommitter {
         let (published, mut link) =
             blocking(move || Ok((link.publish(&settings, &context, &handle, timestamps, records_outputs), link)))
                 .await?;
+        // The commit has succeeded, but another owner's open Kafka transaction hides its marker from readers.
         if let Ok(Reached::HiddenMarker(offset)) = published {
             link = self.write_receipt(link, offset).await.map_err(indeterminate)?;
         }
@@ -401,7 +403,6 @@ impl KafkaCommitter {
         Ok((link, published.map(drop)))
     }
 
-    /// Writes the receipt that confirms the marker at `offset`, and reads the markers again.
     async fn write_receipt(&self, link: LockedLink, offset: i64) -> Result<LockedLink, SinkError> {
         self.write_records(&link.owner, &[link.owner.receipt_for(offset)]).await?;
         self.read_markers(link).await
@@ -433,7 +434,7 @@ impl KafkaCommitter {
     /// Fences the client's other committers with a new producer, and then reads the markers that they have written.
     pub(super) async fn renew(&self, mut link: LockedLink, limits: ProducerLimits) -> Result<LockedLink, SinkError> {
         self.create_topics().await?;
-        self.owners.has_fenced(&link);
+        self.owners.has_fenced(&link); // Remembers this link as the one that has fenced last.
         let settings = self.settings.clone();
         let link = blocking(move || link.fence(&settings, limits).map(|()| link)).await?;
         self.read_markers(link).await
@@ -455,6 +456,7 @@ impl KafkaCommitter {
             let read;
             (read, link) = blocking(move || Ok((link.catch_up(&settings), link))).await?;
             match read? {
+                // `Undecided` stops before the marker of a direct commit that may be open. `settle` finds its outcome.
                 Reached::End | Reached::Undecided => return Ok(link),
                 _ if blocked_at.get_or_insert_with(Instant::now).elapsed() < SHORT_WAIT => {
                     tokio::time::sleep(RETRY_INTERVAL).await;

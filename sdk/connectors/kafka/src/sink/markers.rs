@@ -47,7 +47,6 @@ impl Owner {
         &self.0
     }
 
-    /// Returns the owner's partition in the marker and staging topics.
     pub(super) fn partition(&self) -> i32 {
         let positive = i32::try_from(crc32fast::hash(self.0.as_bytes()) >> 1).unwrap_or_default();
         positive % PARTITIONS
@@ -124,6 +123,8 @@ impl BegunHere {
 /// An owner's transactions, as read from the marker topic and updated by this committer since.
 #[derive(Debug, Clone, Default)]
 pub(super) struct OwnerState {
+    /// It lists the recent commits. `would_list` says that an id is new enough to be listed if it had committed. Its
+    /// *range* spans the older commits, among which every abort still has its record.
     pub(super) marker: Marker,
     begun: BTreeSet<TxnId>,
     aborted: BTreeSet<TxnId>,
@@ -164,7 +165,6 @@ impl OwnerState {
         self.aborted.iter().copied().collect()
     }
 
-    /// Applies one record of the marker partition.
     pub(super) fn apply(
         &mut self,
         owner: &Owner,
@@ -241,12 +241,10 @@ impl OwnerState {
         self.aborted.insert(txn_id);
     }
 
-    /// Returns the transactions that were begun and not ended, in ascending order.
     pub(super) fn open_ids(&self) -> Vec<TxnId> {
         self.begun.iter().copied().filter(|id| !self.is_committed(*id)).collect()
     }
 
-    /// Returns the recent commits that the marker lists, in ascending order.
     pub(super) fn committed_ids(&self) -> Vec<TxnId> {
         self.marker.committed.iter().copied().collect::<BTreeSet<_>>().into_iter().collect()
     }

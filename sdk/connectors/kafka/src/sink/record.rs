@@ -160,7 +160,6 @@ fn put(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
     out.extend_from_slice(bytes.unwrap_or_default());
 }
 
-/// A staged record, as it is read back.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Row<'a> {
     pub(super) target: usize,
@@ -171,7 +170,6 @@ pub(super) struct Row<'a> {
     pub(super) headers: Vec<(&'a str, Option<&'a [u8]>)>,
 }
 
-/// The staged bytes are not a valid row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Damaged;
 

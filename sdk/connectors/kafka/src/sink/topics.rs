@@ -23,7 +23,6 @@ const MIN_IN_SYNC: &str = "min.insync.replicas";
 
 pub(super) type Settings = BTreeMap<String, String>;
 
-/// The partitions, replication factor and settings with which an internal topic is created.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) partitions: i32,
@@ -114,7 +113,6 @@ fn check_partitions(partitions: i32) -> Result<(), String> {
     Err(format!("it has {partitions} partitions, not {PARTITIONS}; add partitions"))
 }
 
-/// Checks that the marker topic does not lose commit markers, and keeps tombstones for long enough.
 pub(super) fn check_markers(partitions: i32, settings: &Settings) -> Result<(), String> {
     check_partitions(partitions)?;
     if !has_policy(settings, "compact") || expires(settings) {

@@ -29,24 +29,25 @@ impl Source for KafkaSource {
     type Position = KafkaPosition;
 
     async fn seek(&mut self, position: Option<&KafkaPosition>) -> Result<(), Cause> {
-        let mut rejects_group = false;
+        let mut rejects_group = false; // Whether the offsets of a `KafkaGroup` stop a job that has no position.
         if let Some(unchecked) = &self.unchecked_job {
-            unchecked.check(&self.settings, position).await?;
+            unchecked.check(&self.settings, position).await?; // Fails if a `KafkaGroup` has newer output.
             // A `KafkaGroup` names its consumer group like its job, so only then can its offsets be this job's.
             let shares_name = unchecked.job.as_str() == &*self.settings.group;
             rejects_group = shares_name && self.settings.start != Start::GroupOffsets;
         }
+        // In a `KafkaGroup`, one client can commit for several partitions. Only a `SHARED` source reads them all.
         if position.is_some_and(|stored| !stored.is_alone()) && self.settings.split != Split::SHARED {
             return Err(Cause::new(
                 "another copy of the job reads this partition together with others; restart this one",
             ));
         }
-        self.sharing = position.and_then(|stored| stored.sharing.clone());
+        self.sharing = position.and_then(|stored| stored.sharing.clone()); // Later positions keep that role.
         self.removed = match position {
             Some(stored) => stored.other_topics(&self.settings.topics).map_err(Cause::new)?,
-            None => Vec::new(),
+            None => Vec::new(), // `removed` keeps the positions of topics that are not read, in case they return.
         };
-        let mut disagreement = Disagreement::default();
+        let mut disagreement = Disagreement::default(); // The group's offsets that contradict where a reader starts.
         for reader in &mut self.readers {
             let stored = position.and_then(|stored| stored.topic(&reader.topic));
             let mut offsets = reader.seek(&self.settings, stored, rejects_group).await?;
@@ -135,6 +136,7 @@ impl Source for KafkaSource {
         request: &Relocate,
         committed: Option<&KafkaPosition>,
     ) -> Result<Option<Relocation<KafkaPosition>>, Cause> {
+        // The job is changing between a `KafkaSource` and a `KafkaGroup`, and this source is of the earlier kind.
         if self.handover.is_predecessor() {
             return Ok(self.handover.hand_over(committed));
         }
@@ -214,7 +216,7 @@ impl SourceRecordHooks for KafkaSource {
         let read = async {
             trial.seek(None).await.ok()?;
             let mut recent = trial.position();
-            recent.approach(committed, max_records);
+            recent.approach(committed, max_records); // Moves to that many offsets before the committed ones.
             trial.seek(Some(&recent)).await.ok()?;
             loop {
                 match trial.read(max_records).await.ok()? {

@@ -99,7 +99,7 @@ impl FileWriter {
             Self::Parallel(writer) => writer.close_group().and_then(|()| writer.file.finish())?,
             Self::Serial(writer) => writer.finish()?,
         };
-        for_old_readers(self.output(), &metadata)
+        for_old_readers(self.output(), &metadata) // Replaces a sort order of floats that older readers reject.
     }
 }
 
@@ -149,7 +149,7 @@ impl Parallel {
         let group = self.file.flushed_row_groups().len();
         let columns = self.factory.create_column_writers(group)?;
         let Some((dictionaries, factory)) = &self.plain else { return Ok(columns) };
-        let plain = dictionaries.next_group();
+        let plain = dictionaries.next_group(); // The leaf columns whose dictionary was useless in a recent group.
         if plain.is_empty() {
             return Ok(columns);
         }

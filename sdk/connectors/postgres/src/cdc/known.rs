@@ -32,14 +32,14 @@ pub(super) fn digest(value: &impl Serialize) -> Digest {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Known {
-    pub(super) version: Digest,
-    pub(super) tables: BTreeMap<u32, KnownTable>,
+    pub(super) version: Digest, // Changes when the publication is recreated or its options are set.
+    pub(super) tables: BTreeMap<u32, KnownTable>, // By OID.
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KnownTable {
-    pub(super) membership: Digest,
-    pub(super) file: u32,
+    pub(super) membership: Digest, // Changes if the table leaves and returns, or gets another filter or column list.
+    pub(super) file: u32,          // The `relfilenode`, or one of the two constants above.
     /// Covers the transactions that last altered each column.
     pub(super) versions: Digest,
     /// Covers names and types. `None` for a table that is not published, or that the stream has not reached.
@@ -102,6 +102,7 @@ impl KnownTable {
         self.published().find(|column| column.name == name)
     }
 
+    /// Takes over the names and types from a relation message of the stream.
     pub(super) fn adopt(&mut self, relation: &Relation) {
         let columns = relation.columns.iter().map(|column| KnownColumn {
             name: column.name.clone(),
@@ -236,7 +237,8 @@ impl Known {
         has_explained
     }
 
-    /// The full definitions at this position: the recorded or present ones that match its digests.
+    /// The full definitions at this position: the `recorded` ones of a mirror's history, or else the present ones, if
+    /// they match its digests. Any other table gets a stub that `is_unknown`.
     pub(super) fn definitions(&self, recorded: Option<&Catalog>, present: &Catalog) -> Catalog {
         let mut tables = Vec::new();
         for (&oid, known) in &self.tables {
@@ -247,7 +249,7 @@ impl Known {
                 continue;
             }
             let (schema, name) = known.name.split_once('.').or(present.table(oid).map(Table::key)).unwrap_or_default();
-            let published_as = if known.shape.is_some() { oid } else { 0 };
+            let published_as = if known.shape.is_some() { oid } else { 0 }; // 0 means not published.
             let unknown = Table { oid, published_as, is_unknown: true, ..Table::default() };
             tables.push(Table { schema: schema.to_owned(), name: name.to_owned(), ..unknown });
         }

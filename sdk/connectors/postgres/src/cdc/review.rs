@@ -3,6 +3,10 @@
 //! `tracker` and `span` call this after DDL. It compares the *baseline*, which describes the publication at the job's
 //! position, with the present catalog. A difference is a *finding*, unless the catalog or a *proof* (an SQL condition
 //! on the table's rows) shows that no value has changed. A finding makes the job copy the table, or stop.
+//!
+//! A table `is_named` if the publication lists it by name. It `is_listed` if it is a member in its own right, and not
+//! only as a partition. It `is_created_in_place` if it has always had its schema, its parent and WAL logging, and it
+//! `has_first_file` if it was never truncated or rewritten. `published_as` is 0 if only its partitions are published.
 
 use std::sync::Arc;
 
@@ -176,6 +180,7 @@ impl Review<'_> {
         if !table.is_named && (table.is_published() || table.has_first_file()) {
             finding.proofs.push(format!("pg_relation_size({}::oid) = 0", table.oid));
         }
+        // If `ATTACH` may have waited for its lock, others could write meanwhile, so the stream must confirm the proof.
         if !table.attachment.as_ref().is_some_and(Attachment::may_have_waited) {
             finding.proofs.extend(self.proofs_of_empty_attachment(table));
         } else if !self.can_copy {
@@ -214,7 +219,7 @@ impl Review<'_> {
     /// `VACUUM FULL` and `CLUSTER` give it one too, but a rewrite by `ALTER TABLE` can change its values.
     fn check_file(&self, table: &Table, old: &KnownTable) -> Option<Finding> {
         let has_altered_columns = old.versions != KnownTable::versions_of(table);
-        let is_explained = old.file == EXPLAINED && !(self.can_copy && has_altered_columns);
+        let is_explained = old.file == EXPLAINED && !(self.can_copy && has_altered_columns); // Only 0.2.0 wrote it.
         if old.file == table.file || is_explained {
             return None;
         }
@@ -264,7 +269,7 @@ impl Review<'_> {
         if !table.is_published() {
             return None;
         }
-        let last_label = self.baseline.mark.as_ref().map_or(0, |mark| mark.last_label);
+        let last_label = self.baseline.mark.as_ref().map_or(0, |mark| mark.last_label); // The newest label's OID.
         let is_renamed = |label: &Label| label.oid <= last_label && self.postdates_position(label.version);
         for user_type in table.published_columns().flat_map(|column| self.catalog.types_in(column.type_id.0)) {
             if user_type.labels.iter().flatten().any(is_renamed) {

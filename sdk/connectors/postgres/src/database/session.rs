@@ -55,7 +55,7 @@ impl Session {
         Box::pin(async move {
             let address = database.address();
             let doing = &format!("connect to the database {address}");
-            let (mut config, missing) = database.current_config().await?;
+            let (mut config, missing) = database.current_config().await?; // `missing` says why there is no password.
             config.application_name(application);
             let tls = database.load_tls().map_err(|why| Failure::permanent(doing, why))?;
             let connecting = pin!(ratified_postgres_connect::connect(&config, tls));
@@ -67,7 +67,7 @@ impl Session {
                 return Err(Failure::permanent(doing, why));
             }
             if let Some(password) = &database.password {
-                password.note_login();
+                password.note_login(); // From here on, a rejected password counts as a rotation in progress.
             }
             Ok(Self {
                 client: Arc::new(connected.client),
@@ -149,6 +149,7 @@ impl Session {
         self.prelude.clear();
     }
 
+    /// Runs the prelude and `statements`. `of_prelude` recognizes that the server behind a pooler has changed.
     pub(crate) fn begin<'a>(&'a self, statements: &'a str) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
             self.is_in_transaction.store(true, Ordering::Relaxed);
@@ -236,7 +237,6 @@ impl Session {
         Ok(self.query(doing, sql, values).await?.pop())
     }
 
-    /// The first column of a query's only row.
     pub(crate) async fn query_value<T>(&self, doing: &str, sql: &str, values: Values<'_>) -> Result<T, Failure>
     where
         T: FromSqlOwned,

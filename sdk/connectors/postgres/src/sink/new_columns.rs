@@ -107,7 +107,7 @@ impl NewFields {
         if !clauses.is_empty() {
             let statement = format!("ALTER TABLE {table} {clauses}");
             session.run("add columns", &statement).await.map_err(|failure| match failure.certainty() {
-                Some(_) => SinkError::indeterminate(format!("{failure}; retrying: {statement}")),
+                Some(_) => SinkError::indeterminate(format!("{failure}; retrying: {statement}")), // It is temporary.
                 None => SinkError::unusable(format!("{failure}; as the table's owner, run: {statement}")),
             })?;
             tracing::info!(?statement, "added columns for new fields");

@@ -24,7 +24,6 @@ use crate::database::{Failure, Session};
 /// columns that records fill.
 #[derive(Debug, Clone)]
 pub(super) struct Target {
-    /// Its index among the sink's targets.
     pub(super) index: usize,
     /// The table, quoted and with its schema.
     pub(super) table: String,
@@ -34,7 +33,7 @@ pub(super) struct Target {
     pub(super) filled: Vec<String>,
     /// The bare name of the table that rows are staged in; empty except for [`Staging::Ledger`].
     pub(super) stage: String,
-    pub(super) behaviour: Behaviour,
+    pub(super) behaviour: Behaviour, // What the catalog says about its partitions, keys, triggers and sequences.
     /// Absent if rows are appended by COPY.
     pub(super) keyed: Option<Keyed>,
     /// Appends a [batch](keyed::batch) in a direct commit. Absent if the result could differ from that of COPY.
@@ -55,6 +54,7 @@ impl Target {
         self.stage == name || self.behaviour.names.iter().any(|own| own == name)
     }
 
+    /// Whether its rows must reach the server after the earlier rows of `other`, as for a foreign key or a trigger.
     fn follows(&self, other: &Self) -> bool {
         let is_keyed = self.keyed.is_some() || other.keyed.is_some();
         self.behaviour.follows(&other.behaviour)
@@ -69,7 +69,7 @@ impl Target {
 pub(super) struct Targets {
     pub(super) tables: Vec<Target>,
     pub(super) order: Dependencies,
-    pub(super) fingerprint: Fingerprint,
+    pub(super) fingerprint: Fingerprint, // Changes when one of the tables is altered.
 }
 
 impl Targets {

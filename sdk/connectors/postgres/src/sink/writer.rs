@@ -1,4 +1,5 @@
 //! Writes records to a database transaction, which is committed directly, prepared, or committed to staging tables.
+//! A *small* checkpoint has one batch, which is sent with its `BEGIN`, commit record and marker in one round trip.
 
 use std::{fmt, sync::Arc};
 
@@ -281,13 +282,13 @@ impl<R: Send + 'static> PostgresWriter<R> {
     /// Checks the columns that a sample of records fills, and writes nothing.
     pub(super) async fn check_type(mut self, sample: Vec<R>) -> Result<(), SinkError> {
         if !self.encoder.check_type(&sample)? {
-            return Ok(());
+            return Ok(()); // The records' fields are not fixed, so the sample shows no columns to check.
         }
         let connected = connect(&self.settings, WRITER).await?;
         Targets::find(&connected.session, &self.settings, &self.encoder.tables).await.map(drop)
     }
 
-    /// Plans the targets again, now that the client shows whether it remembers deletes.
+    /// Plans the targets again for a sink without a named job. Its client has recorded whether it remembers deletes.
     async fn learn_job(&mut self, txn: &TxnContext) -> Result<(), SinkError> {
         let conn = self.conns.take(txn).await?;
         let settings = remembering::choose(conn.session(), &self.settings, &txn.client).await?;
@@ -368,7 +369,7 @@ impl<R: Send + 'static> PostgresWriter<R> {
                 self.store_stage(Stage::Open(Some(open)), Ok(true))
             }
             Ok(attempt @ (Attempt::Declined | Attempt::Unsupported)) => {
-                self.tries_small_path = matches!(attempt, Attempt::Declined);
+                self.tries_small_path = matches!(attempt, Attempt::Declined); // `Unsupported` would recur.
                 self.targets = open.targets;
                 self.conns.release(open.conn);
                 Ok(false)

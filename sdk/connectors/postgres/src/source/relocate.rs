@@ -1,4 +1,4 @@
-//! Positions for the commands `seek` and `accept`.
+//! Positions for the commands `seek` and `accept`. An empty key is the position before the first row.
 
 use std::time::SystemTime;
 
@@ -66,8 +66,8 @@ impl Scope<'_> {
         }
         let hash = self.rows(DOING, &self.query.hash_at(key)).await?.first().map(|row| row.try_get(0)).transpose()?;
         position.advance(key::format(self.session, self.query, key).await?, hash.unwrap_or_default(), 0);
-        position.restart_window();
-        self.bind_with_new_row(&mut position);
+        position.restart_window(); // Restarts the count of rows that reveals skipped ones.
+        self.bind_with_new_row(&mut position); // Records the query and the session settings behind the row's hash.
         Ok(position)
     }
 

@@ -31,7 +31,7 @@ pub(super) struct Batch {
 pub(super) struct Limits {
     pub(super) messages: usize,
     pub(super) entry_bytes: usize,
-    pub(super) is_by_key: bool,
+    pub(super) is_by_key: bool, // Each `sticky_key` (the ordering key, or else the partition key) gets its own batches.
 }
 
 #[derive(Default)]

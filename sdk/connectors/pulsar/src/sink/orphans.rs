@@ -38,7 +38,8 @@ impl Orphans {
         if forgotten.is_empty() { Ok(forgotten) } else { self.buffers.open_among(partition, &forgotten).await }
     }
 
-    /// The outcome of a transaction that is an orphan in the marker topic.
+    /// The outcome of a transaction that is an orphan in the marker topic. It comes from this process's memory, else
+    /// from the state of its rows in the partitions, else from the operator.
     pub(super) async fn outcome(&self, markers: &Topic, attempt: &Attempt) -> Result<Outcome> {
         if let Some(outcome) = self.coordinators.outcome(attempt.txn) {
             return Ok(outcome);
@@ -79,7 +80,7 @@ impl Orphans {
                 )));
             }
             self.coordinators.until_forgotten(txn).await?;
-            self.coordinators.discard(txn, &partition).await?;
+            self.coordinators.discard(txn, &partition).await?; // Aborts it on the partition.
             sleep(pauses.without_jitter(retries)).await;
             retries += 1;
         }

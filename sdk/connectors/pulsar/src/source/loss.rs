@@ -8,6 +8,9 @@
 //! 3. If the cursor's own ledger still exists, so do all later ones. The caller can then move the subscription back.
 //! 4. Otherwise `Cursor::loss` decides from indirect evidence. A broker moves an idle subscription to each new ledger,
 //!    which looks the same as a backlog that was cleared and deleted. Only the latter erases the property `SEAL`.
+//!
+//! A cursor `is_at_message` if its entry was read, at least in part. Otherwise it only notes where the subscription
+//! was. `read_through` is the last entry that needs no more reading.
 
 use std::time::SystemTime;
 
@@ -48,7 +51,7 @@ impl Subscription {
     /// if its consumer has just reported that. Otherwise the admin API supplies it.
     pub(super) async fn check_loss(&self, cursor: Cursor, reported: Option<EntryId>) -> Result<Checked> {
         if cursor.state == State::New {
-            return Ok(Checked::default());
+            return Ok(Checked::default()); // The subscription has yet to be moved to the cursor.
         }
         let stats = if reported.is_none() { self.stats().await? } else { None };
         let acknowledged = reported.or_else(|| stats.as_ref()?.acknowledged);

@@ -75,7 +75,6 @@ impl Subscription {
         }))
     }
 
-    /// The subscription's position, if it exists and the admin API shows it.
     pub(super) async fn acknowledged(&self) -> Result<Option<EntryId>> {
         Ok(self.stats().await?.and_then(|stats| stats.acknowledged))
     }

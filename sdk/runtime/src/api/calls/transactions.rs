@@ -234,7 +234,7 @@ impl CoordinatorApi {
             body: call.body,
             wait: call.wait.unwrap_or_default(),
             retry_limit: call.retry_limit,
-            must_complete: matches!(call.name, "commit" | "abort" | "ack"),
+            must_complete: matches!(call.name, "commit" | "abort" | "ack"), // Retried even after a proxy's 4xx.
             requires_store_header: true,
             batch_operation: operation,
             // A state that only a newer coordinator knows is accepted, since it came with a 2xx status.

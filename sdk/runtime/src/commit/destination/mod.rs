@@ -29,12 +29,12 @@ use crate::{
 #[derive(Clone)]
 pub(crate) struct Destination {
     pub(crate) committer: Arc<dyn DynCommitter>,
-    pub(crate) status: Status,
+    pub(crate) status: Status, // The first error and the counts of commits, shared with the background task.
     /// The name under which other processes see this one.
     pub(crate) owner: ShortText,
     pub(crate) accepted_losses: AcceptedLosses,
     pub(crate) delays: RetryDelays,
-    pub(crate) targets: Vec<String>,
+    pub(crate) targets: Vec<String>, // The tables or topics that the sink writes.
     pub(crate) allows_new_targets: bool,
     /// The checksum of the destination's id, if it is known.
     pub(crate) system: Option<u32>,
@@ -64,7 +64,7 @@ impl Destination {
     ) -> Result<Committed> {
         let commit = || self.committer.commit(txn, handle);
         let result = until_sink_settles("sink.commit", self.delays, limit, commit).await;
-        result.map_err(|error| Loss::Unpublishable.error(error))
+        result.map_err(|error| Loss::Unpublishable.error(error)) // Gives a loss its kind: decided data is gone.
     }
 
     pub(crate) fn count_commit(&self, how: Committed) -> Committed {

@@ -1,7 +1,7 @@
 //! Decides whether a client without state may start.
 //!
 //! It may not start on a table that has rows. A rename, dropped control tables and a lost state all look like a first
-//! start, and only the operator knows whether the rows are this job's.
+//! start, and only the operator knows whether the rows are this job's. A sink's *probe* says whether it has such rows.
 //!
 //! It starts over if its main destination is new, although an earlier run has left *traces*: dead letters, and markers
 //! in a control schema. A destination that was only emptied is not new, because consumers may have taken its output.
@@ -62,7 +62,7 @@ impl DynSinkBuilder {
         }
         if self.authority.coordinator().is_none() {
             let other = OtherSink::read(&self.sink.capabilities().services, client).await?;
-            other.check(client, found.epoch())?;
+            other.check(client, found.epoch())?; // Fails if another kind of sink in this database has the position.
         }
         Ok(true)
     }
@@ -71,10 +71,11 @@ impl DynSinkBuilder {
     pub(crate) async fn only_traces(&self, client: &ClientName, error: &RuntimeError) -> Result<Option<Inspection>> {
         let settings = &self.settings;
         let may_be_first = settings.opener.as_ref().map_or(settings.first_start, |opener| opener.may_be_first());
+        // The destination has unknown data, or its last writer had a coordinator although this job has none.
         let has_traces =
             matches!(error, RuntimeError::SinkAhead { .. }) || Conflict::of(error) == Some(Conflict::CoordinatedWriter);
         if !may_be_first || !has_traces || settings.action.is_some() {
-            return Ok(None);
+            return Ok(None); // Only an operator's command has an `action`.
         }
         let check = async {
             let inspector = Inspector::new(self).await?;
@@ -100,6 +101,7 @@ impl DynSinkBuilder {
         found: &Inspection,
     ) -> Result<bool> {
         let is_running = matches!(found.holder, Some((Liveness::Running, _)));
+        // `has_other_store` means a restored or replaced coordinator. `pending` counts the unfinished commits.
         if found.last.is_some() || found.pending > 0 || found.has_other_store || found.lacks_claims || is_running {
             return Ok(false);
         }

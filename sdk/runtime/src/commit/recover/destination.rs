@@ -7,6 +7,9 @@
 //!
 //! A *repair* is an `open` that an operator has confirmed from a preview. It accepts all that the destination holds,
 //! and may *adopt* the destination's last commit as the job's own.
+//!
+//! The claim's *ledger* is this process's view of the client's commits. Data up to `accepted` is never *foreign*,
+//! which means written by another writer. A commit's *lineage* stores the previous commit with output, and `accepted`.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -87,7 +90,7 @@ impl DestinationCheck {
     /// Fails if the destination has lost the last published commit, unless the program accepts that.
     async fn check_last_commit(&mut self, context: &OpenContext, claim: &WriterClaim) -> Result<Evidence> {
         let OpenContext { destination, limit, .. } = context;
-        catch_up(claim, *limit).await?;
+        catch_up(claim, *limit).await?; // For an engine, this finds the newest acknowledged commit.
         let chain = Chain::new(claim, *limit);
         let check = || async { chain.check_predecessor(&claim.records.list().await?).await };
         let checked = destination.retry("sink.verify_committed", *limit, check).await;
@@ -137,7 +140,7 @@ impl DestinationCheck {
         };
         let (staged, lists) = destination.retry_claims(*limit, seize).await?;
         check_preview(claim, repair, &lists)?;
-        destination.retry_claims(*limit, || adopt_all(claim, &lists)).await?;
+        destination.retry_claims(*limit, || adopt_all(claim, &lists)).await?; // To settle any writer's commits.
         claim.mark_held();
         opened.floors.extend(staged);
         self.lineage.accepted = opened.floors.iter().copied().max();
@@ -241,7 +244,7 @@ pub(super) async fn settle_direct_commits(context: &OpenContext, opened: &Opened
             }
             // The authority has a commit that the sink lacks.
             Settlement::Missing if repair.is_none() => return Err(missing(&txn, &payload)),
-            Settlement::Aborted | Settlement::Missing => withdraw(&claim, id).await,
+            Settlement::Aborted | Settlement::Missing => withdraw(&claim, id).await, // Deletes its record.
             // The sink has a commit that the authority has aborted or does not know.
             Settlement::Unrecorded if !is_accepted => {
                 let fenced = session.successor(&txn.client, txn.epoch).await;

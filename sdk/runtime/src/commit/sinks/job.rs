@@ -28,9 +28,9 @@ use crate::{
 /// The implementation of [`JobSink`](crate::JobSink), which documents its methods.
 pub(crate) struct DynJobSink {
     pub(crate) transactions: Transactions,
-    progress: Progress,
+    progress: Progress, // The source position of the last commit, and the number of the next checkpoint.
     report: OpenReport,
-    /// The record of earlier commits that the next one will carry.
+    /// The record of earlier commits that the next one will carry: the last one with output, and the job's notes.
     lineage: Lineage,
     /// A transaction that was flushed ahead of `commit`.
     sealed: Option<Sealed>,
@@ -81,7 +81,7 @@ impl DynJobSink {
         if let Some(action) = &recovery.context.settings.action {
             lineage.record(action.clone());
         }
-        let drive = Drive { deciding: Deciding::FromOpen, labels: Labels::default() };
+        let drive = Drive { deciding: Deciding::FromOpen, labels: Labels::default() }; // A job needs no prepare.
         let (transactions, report) = recovery.into_transactions(opened, [], drive).await?;
         let report = OpenReport { earlier_destination, ..report };
         let tracks_position = transactions.sink.capabilities().services.tracks_position;
@@ -161,7 +161,7 @@ impl DynJobSink {
         self.progress.record_commit(position);
         self.share_position();
         let txn_id = txn.txn_id;
-        let step = CommitStep::Apply(Acked::NotYet);
+        let step = CommitStep::Apply(Acked::NotYet); // It is decided, so it remains to publish and acknowledge it.
         self.transactions.queue.enqueue([QueuedCommit { txn, handle, encoded, step, timer: PendingTimer::start() }]);
         txn_id
     }
@@ -175,7 +175,7 @@ impl DynJobSink {
     }
 
     pub(crate) fn finished(&self) -> Option<TxnId> {
-        self.transactions.session.status.now().finished
+        self.transactions.session.status.now().finished // The commit that the background task has finished last.
     }
 
     pub(crate) fn already_committed(&self) -> u64 {
@@ -298,7 +298,7 @@ impl DynJobSink {
 
     pub(crate) async fn reserve(&mut self) -> Result<()> {
         self.check()?;
-        self.transactions.reserve().await
+        self.transactions.reserve().await // Begins the next direct transaction at the authority only.
     }
 
     pub(crate) fn is_open(&self) -> bool {

@@ -40,11 +40,11 @@ impl OpenContext {
         let destination = builder.connect().await?;
         let authority = builder.authority.clone().for_session();
         let session = Arc::new(Session::new(destination.clone(), authority.clone(), builder.settings.observer.clone()));
-        builder.sink.capabilities().services.catch_up(client).await;
+        builder.sink.capabilities().services.catch_up(client).await; // Slow reads run before the deadline.
         let limit = builder.settings.open_limit();
         let DynSinkBuilder { sink, pending, settings, .. } = builder;
         let request = match &settings.opener {
-            Some(opener) => opener.next_request(),
+            Some(opener) => opener.next_request(), // The opener remembers this process's earlier opens.
             None => OpenRequest::new(Incarnation::new(Uuid::new_v4())),
         };
         Ok(Self { session, destination, authority, settings, sink, pending, limit, request })

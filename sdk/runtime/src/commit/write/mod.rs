@@ -266,7 +266,7 @@ impl Transactions {
             self.owner.pending.attach(txn.txn_id, encoded).await?;
         }
         self.open = Some(OpenTxn { txn, handle });
-        self.session.observer.pass(Point::Begun);
+        self.session.observer.pass(Point::Begun); // A crash test can kill the process here.
         Ok(())
     }
 
@@ -303,9 +303,9 @@ impl Transactions {
             self.writer = Some(inner);
             self.decider = decider;
         }
-        self.attach_record(txn).await?;
+        self.attach_record(txn).await?; // Lets a direct writer replace the commit record in its own transaction.
         txn.committed.clone_from(&self.committed);
-        let mut retrier = self.step_retrier(WriterCall::Begin);
+        let mut retrier = self.step_retrier(WriterCall::Begin); // Only a call that has changed nothing is retried.
         loop {
             match writer_of(&mut self.writer)?.begin(txn).await {
                 Ok(handle) => {
@@ -317,7 +317,6 @@ impl Transactions {
         }
     }
 
-    /// Sends the buffer to the sink.
     async fn flush(&mut self, then: Then) -> Result<()> {
         let Some(open) = &mut self.open else { return Ok(()) };
         if self.buffer.get_mut().is_empty() {
@@ -413,7 +412,6 @@ impl Transactions {
         Ok(())
     }
 
-    /// Aborts a reserved transaction that has received no records.
     pub(crate) async fn cancel_reserved(&mut self, limit: RetryLimit) -> Result<()> {
         let Some(txn) = self.reserved.take() else { return Ok(()) };
         self.keep_alive.set(None);

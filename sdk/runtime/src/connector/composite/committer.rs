@@ -26,7 +26,6 @@ impl CompositeCommitter {
         Self { members: members.into() }
     }
 
-    /// Records a failure for each member that the handle names but the composite no longer has.
     fn note_missing(&self, handle: &CompositeHandle, failures: &mut Failures) {
         for (name, _) in &handle.members {
             if self.members.iter().all(|member| member.name != *name) {
@@ -99,7 +98,7 @@ impl SinkCommitter for CompositeCommitter {
         for member in &*self.members {
             staged.extend(failures.note(&member.name, member.committer.list_staged(client).await).unwrap_or_default());
         }
-        failures.before_decision().map(|()| staged.into_iter().collect())
+        failures.before_decision().map(|()| staged.into_iter().collect()) // Reports the most severe error.
     }
 
     /// The transactions published in any member. `None` if there are none and a member cannot list its own.

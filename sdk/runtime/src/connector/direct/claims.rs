@@ -1,4 +1,5 @@
 //! A `ClaimStore` inside the marker, for the job's claims, commit records and head records (`commit/claims/mod.rs`).
+//! A *spooled* transaction is staged in a write-ahead spool, and applied to the sink after the decision.
 
 use std::sync::Arc;
 
@@ -78,7 +79,7 @@ impl<S: DirectSink> ClaimStore for MarkerClaims<S> {
         let stored = self.store(key, Some(value)).await;
         // A job takes its claim before it calls `fence`, and a frozen owner may hold the lock.
         if (is_claim || Claims::is_decision(key)) && matches!(stored, Err(SinkError::Retry { .. })) {
-            self.markers.sink.evict(self.client.as_str()).await?;
+            self.markers.sink.evict(self.client.as_str()).await?; // Ends the earlier owners' open transactions.
         }
         stored
     }

@@ -22,7 +22,7 @@ pub(crate) type Rejected = Vec<(usize, SinkError)>;
 pub(crate) trait DynSink: Send + Sync {
     fn capabilities(&self) -> Capabilities;
     fn measure(&self, records: &Batch) -> BatchSize;
-    /// Takes the records of the job's source, and includes the job's transform.
+    /// Encodes the records of the job's source as *blocks* in the sink's own format, and includes the job's transform.
     fn block_format(&self) -> Option<AnyBlockFormat>;
     async fn writer(&self) -> Result<Box<dyn DynWriter>, SinkError>;
     async fn direct_writer(&self) -> Result<Option<Decider<Box<dyn DynWriter>>>, SinkError>;

@@ -70,7 +70,7 @@ impl Jobs {
         let mut jobs = self.named()?;
         let names = Vec::from_iter(jobs.iter().map(|(name, _)| name.as_str())).join(", ");
         let are_several = jobs.len() > 1;
-        let flags = command.as_ref().and_then(JobCommand::flags);
+        let flags = command.as_ref().and_then(JobCommand::flags); // Only a command that changes a job has flags.
         if let Some(selected) = selected.or_else(|| flags?.job.clone()) {
             jobs.retain(|(name, _)| name.as_str() == selected);
             if jobs.is_empty() {
@@ -124,7 +124,7 @@ async fn dispatch(job: DynJob, command: Option<JobCommand>, addressee: Option<St
         }
         (None, Some(flags)) => {
             if let Err(why) = flags.recipients.claim(&name).await {
-                return exit(Err(RunError::setup(why)));
+                return exit(Err(RunError::setup(why))); // Without `--job`, the command has reached several jobs.
             }
         }
         _ => {}

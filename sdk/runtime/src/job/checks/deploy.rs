@@ -21,7 +21,7 @@ use crate::{
 /// The running copy can delete the snapshot or the input of a commit that was just read.
 const MAX_TRIES: usize = 5;
 const PAUSE: Duration = Duration::from_millis(200);
-/// For a job that parks, whose service must start while the source is down.
+/// For a job that *parks*: it waits after an error (`park_on_error`). Its service must start while the source is down.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long such a job retries the checks of its sink before it checks whether its source is down.
 const FIRST_TRY: Duration = Duration::from_secs(2);
@@ -97,7 +97,7 @@ async fn check_last_commit(
     let mut had_problem = false;
     loop {
         let error = match check_resume(job, source, &checked, store.clone()).await {
-            Err(error @ JobError::State(_)) if checked.other_job.is_none() => error,
+            Err(error @ JobError::State(_)) if checked.other_job.is_none() => error, // The state is this job's own.
             Err(JobError::Source(cause)) if job.settings.parks && cause.is_temporary() => return Ok(()),
             _ if scope == Scope::StateOnly => return Ok(()),
             Ok(Some(position)) => return boxed(check_record_type(job, source, &position)).await,
@@ -141,7 +141,7 @@ pub(in crate::job) async fn check_resume(
     let state = CommittedState::load(job.name.to_string(), store, stored.map(|stored| stored.state));
     let mut state = state.await.map_err(JobError::State)?;
     state.restore(job.transformation().step.chain.states()).await.map_err(JobError::State)?;
-    source.restore_sample(found.lineage.notes.sample.as_ref());
+    source.restore_sample(found.lineage.notes.sample.as_ref()); // A file source recognizes a replaced file by it.
     let limit = if job.settings.parks { SOURCE_TIMEOUT } else { Duration::MAX };
     let checked = timeout(limit, source.check_position(position.as_ref())).await;
     checked.unwrap_or_else(|_| Err(Cause::temporary("the source does not respond"))).map_err(JobError::Source)?;

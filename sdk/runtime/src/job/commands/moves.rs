@@ -1,6 +1,8 @@
 //! Runs `seek`, `accept` and `reset`. Each plans a move for every part, gets that confirmed, and commits the moves.
 //!
-//! The part without a source belongs to `redrive`. A *lead* part stores the positions of others (`shared.rs`).
+//! The part without a source belongs to `redrive`. A *lead* part stores the positions of others (`shared.rs`), so a
+//! *shared return* moves all parts to the destination's commits at once. Each commit carries the job's *notes* forward.
+//! A part `is_behind` if the destination has output that its state lacks. It `has_diverged` if they differ in any way.
 
 use ratified_protocol::ClientName;
 
@@ -63,7 +65,7 @@ impl Operator {
             // Parked copies would otherwise continue with only some of the partitions moved.
             let needs_pause = pauses || (self.job.settings.parks && moved_sources > 1);
             if needs_pause && !self.has_paused {
-                self.has_paused = self.hold_copies().await?;
+                self.has_paused = self.hold_copies().await?; // Pauses the job. `false` if it was paused already.
             }
             let Applied::UntilLostCommit(client) = self.apply_all(inspector, parts, plan).await? else {
                 break;
@@ -114,7 +116,7 @@ impl Operator {
                 _ if is_shared_return && part.source.is_some() => shared.next().flatten(),
                 (Command::Seek(SeekTarget::Destination), ..) => self.plan_return(inspector, part, has_records).await?,
                 (Command::Reset, ..) => Some(plan_reset(part).await),
-                // The part of `redrive` is the last, so all other moves are known.
+                // The part of `redrive` is last. If another move repeats input, its delivered letters are in doubt.
                 _ if part.source.is_none() && part.found.other_job.is_none() => {
                     let is_replay = moves.iter().flatten().any(|planned| planned.repeats);
                     plan_doubt(part, if is_replay { Deliveries::InDoubt } else { Deliveries::Trusted })?
@@ -239,13 +241,13 @@ impl Operator {
         if let Some(earlier) = planned.notes {
             notes.adopt(*earlier);
         }
-        notes.failing_input = None;
+        notes.failing_input = None; // The input at which a temporary error has blocked the job.
         notes.sample = part.source.as_mut().and_then(|source| source.line_sample().cloned());
         // Once the output may have rows whose input is gone, no later move clears that mark.
         notes.has_other_input = notes.has_other_input.max(Some(planned.forgets_input));
         let newest = part.found.last_txn().max(part.found.newest_record).max(part.found.newest_visible);
         match (planned.replayed, newest) {
-            (Replayed::All, Some(newest)) => notes.replay(None, newest),
+            (Replayed::All, Some(newest)) => notes.replay(None, newest), // Outdates those commits' dead letters.
             (Replayed::After(txn), Some(newest)) => notes.replay(Some(txn), newest),
             (Replayed::Nothing, _) | (_, None) => {}
         }

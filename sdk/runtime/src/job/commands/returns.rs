@@ -1,6 +1,7 @@
 //! Moves to the destination's last commit: `seek --to destination`, and `accept` for a job whose state is outdated.
 //!
 //! A sink keeps a record of each commit, with its source position, beside the output. `published` reads the last one.
+//! `verified` turns a commit whose output may be lost into `Unknown`. `repair_returning_to` drops the later commits.
 
 use ratified_protocol::describe_position;
 
@@ -144,7 +145,7 @@ impl Operator {
             None => Facts::default(),
         };
         if facts.last_commit != LastCommit::Unverified {
-            facts.last_commit = LastCommit::Unrecorded;
+            facts.last_commit = LastCommit::Unrecorded; // The remedies must not count on a usable record of it.
         }
         let message = Message::new(why, choose(stop, &facts).lines());
         JobError::Command(message.on_one_line(self.job.settings.usage.job.as_ref()))

@@ -1,5 +1,5 @@
 //! Ends a checkpoint: checks the budget, flushes the sink, and commits either all outputs or those that a search lets
-//! pass.
+//! pass. The *budget* limits how many inputs may be rejected, and `recent` has its counts, which each commit stores.
 
 use tokio::time::Instant;
 
@@ -77,7 +77,7 @@ impl Attempt<'_> {
         // A search may commit in pieces, and saves the state for each.
         let saved = if open.rejects.is_rejecting() { None } else { self.checkpoints.save_state_first().await? };
         let saving = started.elapsed();
-        self.send_rest().await?;
+        self.send_rest().await?; // Writes the outputs that have only been collected so far.
         let sent_at = Instant::now();
         self.rejects.seal(self.checkpoints.sink(), totals.records_in).await?;
 
@@ -103,7 +103,7 @@ impl Attempt<'_> {
             self.commit(totals, recent, saved).await?;
             self.rejects.committed_clean(totals, recent);
             let rejects = self.rejects.status();
-            self.feed()?.pace.follow(&rejects);
+            self.feed()?.pace.follow(&rejects); // Makes later reads keep what a rejection would need.
             sent_at - started - saving
         };
 

@@ -48,7 +48,7 @@ struct Idle {
 pub(super) struct Reader {
     source: SharedSource,
     config: JobConfig,
-    pace: Arc<Pace>,
+    pace: Arc<Pace>, // Chooses the size of each read, and says whether the writer needs copies or takes blocks.
     stop: StopHandle,
     records_read: usize,
     /// The inputs of the attempt before this reader's first.
@@ -58,7 +58,7 @@ pub(super) struct Reader {
     /// Whether the source may be read a second time.
     pub(super) takes_fingerprints: bool,
     pub(super) poll_interval: Option<Duration>,
-    pub(super) blocks: Option<BlockReads>,
+    pub(super) blocks: Option<BlockReads>, // Set if the source can encode records as *blocks* in the sink's format.
     has_ended: bool,
     /// Set while reads find nothing, or are rate limited.
     idle: Option<Idle>,
@@ -88,6 +88,7 @@ impl Reader {
         }
     }
 
+    /// Under `skip`, inputs near a skipped one are read singly, so that the run can end at the next boundary.
     fn max_read(&self) -> usize {
         let ordinal = self.base + self.records_read as u64;
         self.config.allowance.as_ref().map_or(usize::MAX, |allowance| allowance.max_read(ordinal))

@@ -29,14 +29,14 @@ impl Group {
 #[derive(Default)]
 pub(super) struct Groups {
     pub(super) by_input: Vec<Group>,
-    pub(super) slots: Slots,
+    pub(super) slots: Slots, // The records themselves. `put` drops those of a `Portion` without a slot.
 }
 
 #[derive(Default)]
 pub(super) struct Outputs {
     /// The first inputs, if a search has already grouped them.
     pub(super) grouped: Groups,
-    pub(super) counts: Counts,
+    pub(super) counts: Counts, // The number of outputs of each later input.
     /// How many of the first outputs are gone.
     lost: usize,
     /// The outputs after those, in whole batches.

@@ -83,7 +83,7 @@ pub(in crate::job) fn is_same(first: &[u8], second: &[u8]) -> bool {
         let mut rest = without_header(snapshot).ok()?;
         let mut states = Vec::new();
         while take::<4>(&mut rest).is_ok() {
-            states.push(digest(take_counted(&mut rest)?).ok()?);
+            states.push(digest(take_counted(&mut rest)?).ok()?); // Equal for values with the same keys and data.
         }
         Some(states)
     };

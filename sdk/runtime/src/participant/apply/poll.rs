@@ -25,11 +25,9 @@ use crate::{
 /// Applies the decisions of one client, or looks up its unfinished transactions. Returns that client and the result.
 type Batch<'a> = Pin<Box<dyn Future<Output = (ClientName, Result<(), ParticipantError>)> + Send + 'a>>;
 
-/// The batches in progress, at most one per client.
 #[derive(Default)]
 struct Batches<'a> {
     running: FuturesUnordered<Batch<'a>>,
-    /// The clients that have a batch in `running`.
     busy: BTreeSet<ClientName>,
     /// The clients whose decisions a poll returned while they were busy. The cursor has moved past those decisions, so
     /// a poll from the start fetches them again when the client's batch ends.
@@ -78,9 +76,7 @@ impl<S: TwoPhaseSink> Shared<S> {
     }
 
     /// Sends one poll, drives the running batches until the response arrives, and starts new batches from it.
-    ///
-    /// Returns early if a batch fails, or if a client with skipped decisions finishes its batch. In the second case it
-    /// clears the cursor, so that the next poll returns those decisions again.
+    /// Returns early if a batch fails, or if a client with skipped decisions finishes its batch.
     async fn poll_once<'a>(
         &'a self,
         wait: Duration,
@@ -142,7 +138,6 @@ impl<S: TwoPhaseSink> Shared<S> {
     }
 }
 
-/// Runs the background task. Its error or panic stops the participant.
 pub(crate) async fn poll_decisions<S: TwoPhaseSink>(shared: Arc<Shared<S>>, wait: Duration) {
     let error_or_panic = std::panic::AssertUnwindSafe(shared.poll_until_error(wait)).catch_unwind().await;
     shared.fail(error_or_panic.unwrap_or(ParticipantError::Panicked));

@@ -28,7 +28,7 @@ pub(super) struct AwaitPoint {
 }
 
 impl AwaitPoint {
-    /// The earliest point that the next trial may cancel at.
+    /// The earliest point that the next trial may cancel at. `next_point` adds 1 up to 100, and then more.
     pub(super) fn next(self) -> Self {
         match next_point(self.operations) {
             operations if operations > self.operations + 1 => Self { operations, waits: 0 },

@@ -51,7 +51,7 @@ impl Types {
                 && (!is_from_this_crate || field.metadata().contains_key(INTERVAL));
             intervals.push(is_whole_interval);
             match (column.physical_type(), column.converted_type(), field.data_type()) {
-                _ if is_whole_interval => field.with_data_type(STORED_INTERVAL),
+                _ if is_whole_interval => field.with_data_type(STORED_INTERVAL), // Read as its 12 raw bytes.
                 (_, ConvertedType::ENUM, DataType::Binary) => field.with_data_type(DataType::Utf8),
                 (Physical::INT96, ..) if !has_arrow_types => {
                     let needs_nanos = !is_from_spark && needs_nanos(file, original, index).unwrap_or(false);
@@ -65,7 +65,7 @@ impl Types {
         let returned = map_leaves(&decoded, |field: Field| match leaves.next() {
             Some((_, true)) => field.with_data_type(DataType::Interval(IntervalUnit::MonthDayNano)),
             Some((column, _)) if column.physical_type() == Physical::INT96 && !has_arrow_types => {
-                Origin::Int96.mark(field)
+                Origin::Int96.mark(field) // Tells a sink that the timestamp does not say whether it has a zone.
             }
             _ => field,
         });

@@ -19,7 +19,7 @@ pub(super) struct Layouts {
 }
 
 struct Layout {
-    order: Vec<usize>,
+    order: Vec<usize>, // The column of each field, as in `Fields::order`.
     is_delete: bool,
     target: usize,
     /// For each column of the target, the index of its field. `None` if the fields are in place already.
@@ -71,6 +71,7 @@ impl Layouts {
             |known: &Table| is_same_table(&known) && known.mode == mode && known.columns.iter().eq(names.clone());
         let target = match tables.iter().position(is_target) {
             Some(target) => target,
+            // A target with `kept` columns, whose stored values an upsert leaves alone, does not count.
             None if tables.iter().filter(is_same_table).filter(|known| known.kept.is_empty()).count() > MAX_TARGETS => {
                 return Err(Problem::Mismatch(format!(
                     "records have more than {MAX_TARGETS} different sets of fields; skip fewer fields"
@@ -109,7 +110,7 @@ fn positions(fields: &Fields) -> Result<Vec<(&Column, Option<usize>)>, Problem> 
         } else {
             continue;
         };
-        return Err(Problem::of_column(name, why, fields.may_vary));
+        return Err(Problem::of_column(name, why, fields.may_vary)); // With `may_vary`, it may be this record's fault.
     }
     Ok(positions)
 }

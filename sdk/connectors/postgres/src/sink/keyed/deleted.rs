@@ -73,7 +73,7 @@ fn announce(settings: &Settings, name: &str, view: &str) -> String {
          CREATE VIEW {} AS SELECT; {}; END IF; EXCEPTION WHEN duplicate_table OR unique_violation THEN NULL; END",
         view_exists(settings, view),
         settings.own(view),
-        control::hand_over(&settings.schema, &[view])
+        control::hand_over(&settings.schema, &[view]) // Makes the schema's owner own it, so that logins can rotate.
     )
 }
 
@@ -114,7 +114,7 @@ impl<'a> Deleted<'a> {
         let lookup = lookup.ok_or_else(|| SinkError::rejected(format!("table {target} does not exist; create it")))?;
         let mut columns: Vec<_> = key.iter().copied().chain([version]).collect();
         columns.sort_by_key(|column| lookup.columns().iter().position(|name| *name == column.name));
-        let bare = lookup.name();
+        let bare = lookup.name(); // The control table's name, which starts with `deleted_`.
         let name = settings.own(&bare);
         // Base types, since a domain may forbid the NULL version of a lock.
         let typed = list(columns.iter().map(|column| format!("{0}::{1} AS {0}", column.quoted(), column.base_type)));
@@ -155,7 +155,8 @@ impl<'a> Deleted<'a> {
         Ok(Ensured::Exists(Self { name, key, version, needs_locks, retention: settings.keep_deleted_for }))
     }
 
-    /// Locks the keys of a [batch](super::batch), notes its deletes, and removes expired keys.
+    /// Locks the keys of a [batch](super::batch), notes its deletes, and removes expired keys. `rows` is that batch: a
+    /// relation with the columns `c0`, `c1` and so on.
     pub(super) fn guard(&self, table: &Table, rows: &str) -> String {
         let Self { name, needs_locks, .. } = self;
         let version = self.version.quoted();

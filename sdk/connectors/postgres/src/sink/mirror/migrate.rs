@@ -37,16 +37,16 @@ enum Verdict {
 
 impl SchemaPolicy {
     fn verdict(&self, need: Need, migration: &Migration) -> Verdict {
-        let awaits_accept = migration.token.is_some();
+        let awaits_accept = migration.token.is_some(); // An operator has yet to accept the removal of tables.
         let may_keep_removed = self.follows_schema || self.follows_drops || !awaits_accept;
         match need {
-            Need::Nothing => Verdict::Run,
+            Need::Nothing => Verdict::Run, // The step is part of copying a table.
             Need::AddColumns if self.adds_columns => Verdict::Run,
             Need::AddColumns | Need::FollowSchema | Need::Optional if self.follows_schema => Verdict::Run,
             Need::FollowDrops | Need::OptionalDrop | Need::DroppedTable if self.follows_drops => Verdict::Run,
-            Need::Optional | Need::OptionalDrop => Verdict::Skip,
+            Need::Optional | Need::OptionalDrop => Verdict::Skip, // No other step relies on these.
             Need::DroppedTable | Need::UnpublishedTable if may_keep_removed => Verdict::Skip,
-            _ => Verdict::Stop,
+            _ => Verdict::Stop, // The option is not set, or no option allows the step (`Need::Operator`).
         }
     }
 }
@@ -63,7 +63,7 @@ pub(super) struct Effects {
 pub(super) struct Migrator {
     pub(super) settings: Arc<Settings>,
     pub(super) mirrored: Mirrored,
-    pub(super) notes: Notes,
+    pub(super) notes: Notes, // The mirror's records in the target: its history, and requests to copy tables.
 }
 
 impl Migrator {
@@ -85,7 +85,7 @@ impl Migrator {
         let model: Model = serde_json::from_str(json).map_err(|error| Failure::permanent(doing, error.to_string()))?;
         let mut changes = reconcile(migration, &model, policy);
         if policy.follows_schema {
-            changes.include_optional();
+            changes.include_optional(); // Adds the table copies that the optional steps make necessary.
         }
         for step in changes.steps.iter_mut().filter(|step| policy.verdict(step.need, migration) != Verdict::Skip) {
             let Some(guard) = &step.guard else { continue };
@@ -99,7 +99,7 @@ impl Migrator {
 
     /// Checks before the first snapshot that the target has the tables or may get them. Returns the steps it needs.
     pub(super) async fn check_start(&self, session: &Session, current: Arc<Catalog>) -> Result<Vec<Step>, SinkError> {
-        let replaced = current.published().map(|table| (table.oid, Scope::Whole)).collect();
+        let replaced = current.published().map(|table| (table.oid, Scope::Whole)).collect(); // Rows to discard.
         let migration = Migration { current, is_first: true, replaced, ..Migration::default() };
         let mut changes = self.plan(session, &migration).await?;
         // Only the snapshot needs empty tables. The job may already be past it.
@@ -216,7 +216,7 @@ async fn run(session: &Session, steps: &[&Step]) -> Result<(), SinkError> {
         tracing::info!(statement = step.sql, "changing the target");
         let Err(failure) = session.run(&step.sql, &step.sql).await else { continue };
         if failure.certainty().is_some() {
-            return Err(failure.into());
+            return Err(failure.into()); // Only a temporary failure has a certainty.
         }
         let reason = format!("the job cannot change the target: {failure}");
         if !failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) {

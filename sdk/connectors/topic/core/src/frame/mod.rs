@@ -31,7 +31,6 @@ const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 45;
 const ITEM_COUNT_OFFSET: usize = 41;
 const CHECKSUM_BYTES: usize = 4;
-/// The size of a frame without its items.
 pub(crate) const FRAME_OVERHEAD_BYTES: usize = HEADER_BYTES + CHECKSUM_BYTES;
 
 // The stored `kind` byte of each item.
@@ -58,7 +57,6 @@ impl Damaged {
         Self { why: why.into(), is_rollback: false }
     }
 
-    /// Creates the error for a log that is well-formed, but has lost the frame that was read at `at`.
     pub(crate) fn rollback(at: Position) -> Self {
         let why = format!("the frame read at {at} is missing: the log was rolled back or lost acknowledged writes");
         Self { why, is_rollback: true }
@@ -147,7 +145,6 @@ impl Frame {
     /// For a frame of a named consumer's lane, returns the consumer's progress after this frame. Each such frame
     /// records the progress, so no earlier frame is needed.
     pub fn consumed(&self) -> Consumed {
-        // The last item that states the progress wins: a snapshot, a read position, or the consumer's removal.
         let newest = self.items.iter().rev().find_map(|item| match item {
             Item::Snapshot(state) => Some(state.consumed()),
             Item::Progress(position) => Some(Consumed::UpTo(*position)),

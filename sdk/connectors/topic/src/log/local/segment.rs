@@ -22,7 +22,6 @@ pub(super) fn segment_path(dir: &Path, base: u64) -> PathBuf {
     dir.join(format!("{base:020}.{EXTENSION}"))
 }
 
-/// Returns the base offsets of the segment files in ascending order. Other files are ignored.
 pub(super) fn list_base_offsets(dir: &Path) -> Result<Vec<u64>, FileError> {
     let mut bases = Vec::new();
     for entry in fs::read_dir(dir).map_err(at("list", dir))? {
@@ -65,7 +64,6 @@ impl Segment {
         }
     }
 
-    /// Reads `max_bytes` from an offset, or fewer if the segment ends before that.
     fn read_bytes(&self, offset: u64, max_bytes: usize) -> Result<Bytes, FileError> {
         let available = usize::try_from(self.end.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; max_bytes.min(available)];

@@ -82,7 +82,6 @@ fn shorten_to_fit(writer: &mut LetterWriter, letter: &DeadLetter, txn: &TxnConte
     whole
 }
 
-/// Converts the error's index among the outputs to one in the whole batch.
 fn with_batch_index(batch: &Parts, error: SinkError) -> SinkError {
     let Some(index) = error.record_index() else { return error };
     let step_over = |index: usize, letter: &usize| if *letter <= index { index.saturating_add(1) } else { index };
@@ -102,8 +101,8 @@ pub(super) struct Writer {
     output: Box<dyn DynWriter>,
     letters: Option<LetterWriter>,
     job: Option<ClientName>,
-    items: ItemType,
-    batch: Parts,
+    items: ItemType, // The functions that split and join a batch of this job's record type.
+    batch: Parts,    // The split batch. Its `indexes` are the places of the letters in the whole batch.
     /// Set if the output sink commits directly, in a transaction that stays open. Letters then wait for `pre_commit`,
     /// because their sink may need a connection that the open transaction blocks, as in a paused pooler. The PostgreSQL
     /// sink detects that deadlock and rolls back, but only after its own `pre_commit`.

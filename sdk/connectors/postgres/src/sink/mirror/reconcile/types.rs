@@ -1,4 +1,5 @@
 //! Plans the steps that create, rename and alter enums, domains, ranges and composite types.
+//! A step's `Need` is the option that lets the job run it. An `Optional` step is left out without `follow_schema`.
 
 use std::collections::BTreeSet;
 
@@ -22,6 +23,7 @@ impl Reconciler<'_> {
         for column in self.current.tables.iter().flat_map(|table| table.published_columns()) {
             for kind in self.current.types_in(column.type_id.0).into_iter().filter(|kind| seen.insert(kind.oid)) {
                 let mut stored = self.model.types.get(&kind.name).cloned();
+                // A type is replaced too if one that it contains has been, such as the base type of a domain.
                 let has_replaced_part = kind.parts.iter().any(|part| replaced.contains(part));
                 if has_replaced_part || stored.as_ref().is_some_and(|stored| self.needs_replacing(kind, stored)) {
                     replaced.insert(kind.oid);
@@ -39,6 +41,7 @@ impl Reconciler<'_> {
         }
     }
 
+    /// Adds a step that commits before the others, because a new enum value cannot be used in its own transaction.
     pub(super) fn push_separate(&mut self, need: Need, sql: String, reason: String) {
         self.changes.steps.push(Step { is_separate: true, ..Step::new(need, sql, reason) });
     }
@@ -71,6 +74,7 @@ impl Reconciler<'_> {
         let is_new = self.previous.types.iter().any(|old| old.name == kind.name && old.oid != kind.oid);
         let in_target = stored.labels.iter().filter(|text| labels.contains(text));
         let has_same_order = in_target.eq(labels.iter().copied().filter(|text| stored.labels.contains(text)));
+        // The `basis` is the kind of type, with the base type of a domain or range.
         kind.basis != stored.basis || (self.policy.follows_schema && is_new && !has_same_order)
     }
 

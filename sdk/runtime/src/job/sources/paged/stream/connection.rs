@@ -160,7 +160,8 @@ impl<R, C> Connection<R, C> {
         self.state = State::Closed { until: None };
     }
 
-    /// Schedules the next connection, and returns the error if the job must handle it.
+    /// Schedules the next connection, and returns the error if the job must handle it. `has_lost_records` says that
+    /// this one has ended after records whose cursor had not arrived, which is no progress.
     pub(super) fn reconnect(&mut self, ending: Ending, has_lost_records: bool) -> Result<(), Cause> {
         let was_stable = self.is_stable();
         if was_stable && !has_lost_records {
