@@ -32,6 +32,7 @@ impl StoreStatus {
         self.outage.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    #[cfg_attr(not(feature = "postgres"), allow(dead_code, reason = "only that store calls it"))]
     pub(crate) fn set_outage(&self, cause: Option<String>) -> Option<String> {
         std::mem::replace(&mut self.outage.lock().unwrap_or_else(PoisonError::into_inner), cause)
     }

@@ -265,6 +265,7 @@ impl Inbox {
     }
 
     /// Makes the writer check that no other coordinator has taken over the store. This uses no slot in the queue.
+    #[cfg_attr(not(feature = "postgres"), allow(dead_code, reason = "only that store calls it"))]
     pub(crate) fn request_ownership_check(&self) {
         self.lock().ownership_check_requested = true;
         self.wake_writer();
