@@ -73,7 +73,7 @@ fn may_fit_earlier_variant<T>(reading: &Reading<T>) -> bool {
 
 #[cold]
 fn search<T>(plain: Result<Reading<T>, Problem>, read: Read<'_, T>) -> Result<Reading<T>, Problem> {
-    // Each bit selects one fallback, so `0..8` tries every combination.
+    // Each bit selects one fallback, so `0..8` tries every combination. 0 only repeats the plain read.
     // `default_symbols` reads an unknown symbol as the enum's default, and `texts` passes `Json` fields as text.
     let try_fallbacks = |bits: u8| {
         let [default_symbols, as_text, stored_values] = [1_u8, 2, 4].map(|bit| bits & bit != 0);
@@ -104,6 +104,8 @@ fn each_field(fields: JsonFields) -> impl Iterator<Item = JsonFields> {
 
 /// Gives each hidden `Json` field, a bit of `JsonFields`, the form that its type needs. `reading` came from `base`.
 fn choose_forms<T>(mut base: Fallbacks, mut reading: Reading<T>, read: Read<'_, T>) -> Result<Reading<T>, Problem> {
+    // A variant with a string field rejects an object or a number, but such a field is not `ambiguous`, so the rounds
+    // below would miss it. Passing all fields as text makes them ambiguous, and those that are strings stay text.
     let all_texts = base.with(JsonFields::MAX, Form::Text);
     if may_fit_earlier_variant(&reading)
         && let Ok(as_texts) = read(all_texts)
@@ -153,6 +155,7 @@ fn form_of<T>(field: JsonFields, base: Fallbacks, current: &Reading<T>, read: Re
     // One variant has another type than `Value`, and a later one has a `Value` or lacks the field.
     match errors_with(Form::Bytes) {
         Some(with_bytes) if with_bytes.rejected_bytes == 0 => Ok(Form::Text),
+        // No variant takes it as a string, and the probe skips no more variants, so the chosen one has a `Value`.
         None if with_probe.all == current.errors.all => Ok(Form::Wrapped),
         _ => Err(Problem::invalid(UNDECIDED)),
     }

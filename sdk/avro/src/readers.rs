@@ -26,7 +26,8 @@ pub enum Adoption {
     Extended(u64),
 }
 
-/// Whether two schemas are versions of one type of message.
+/// Whether two schemas are versions of one type of message. `is` accepts an equal short name or an alias. Only the
+/// alias counts here, because the same short name in another namespace is another type.
 fn are_versions(a: &Schema, b: &Schema) -> bool {
     match a.nodes.get(a.root).zip(b.nodes.get(b.root)) {
         Some((Node::Record(a, _), Node::Record(b, _))) => a.full == b.full || (a.short != b.short && a.is(b)),

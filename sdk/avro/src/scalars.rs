@@ -144,12 +144,13 @@ pub(super) fn visit_decimal<'de, V: Visitor<'de>>(
 /// Passes the content of a JSON document.
 pub(super) fn visit_json<'de, V: Visitor<'de>>(text: &'de str, hint: Hint, visitor: V) -> Result<V::Value, Problem> {
     let invalid = |error| Problem::invalid(format_args!("its JSON does not fit: {error}; read it as a String"));
-    serde_json::from_str::<IgnoredAny>(text).map_err(invalid)?;
+    serde_json::from_str::<IgnoredAny>(text).map_err(invalid)?; // `Json::new` requires exactly one valid JSON value.
     let numbers = LongNumbers::default();
     let json = Json::new(text, &numbers);
     let visited = match hint {
         Hint::Struct(fields) => json.deserialize_struct("", fields, visitor),
-        Hint::Wrapped => Wrapped(json, 2).deserialize_any(visitor), // 2 is the number of `Some` layers.
+        // A `Value` unwraps every `Some`, and an `Option` only one. The second makes an `Option<String>` fail.
+        Hint::Wrapped => Wrapped(json, 2).deserialize_any(visitor),
         Hint::Sequence => json.deserialize_seq(visitor),
         Hint::Raw => json.deserialize_newtype_struct(RAW_VALUE, visitor),
         Hint::F32 | Hint::F64 => json.deserialize_f64(visitor),

@@ -59,6 +59,7 @@ pub(crate) enum Then {
     Seal,
 }
 
+/// What differs between a job and an engine: who decides a transaction, and the labels that it begins with.
 pub(crate) struct Drive {
     pub(crate) deciding: Deciding,
     pub(crate) labels: Labels,
@@ -72,7 +73,7 @@ pub(crate) struct WriteSettings {
     pub(crate) batch_records: usize,
     pub(crate) max_pending: usize,
     pub(crate) commits_directly: bool,
-    pub(crate) keeps_records: bool,
+    pub(crate) keeps_records: bool, // Fills `kept`, so that an error can name the record that the sink has rejected.
 }
 
 impl WriteSettings {
@@ -101,7 +102,7 @@ pub(crate) struct Transactions {
     /// The next transaction, if it has begun at the authority but not in the sink.
     reserved: Option<TxnContext>,
     buffer: SyncWrapper<Batch>,
-    /// The records that the sink has seen of the open transaction, if they are kept and all fit.
+    /// The open transaction's records that the sink has seen. Empty above `MAX_KEPT_RECORDS` or `MAX_KEPT_BYTES`.
     kept: SyncWrapper<Batch>,
     /// The records of the open transaction, including those in `buffer`.
     records: u64,

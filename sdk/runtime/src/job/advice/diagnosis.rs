@@ -117,7 +117,8 @@ pub(in crate::job) async fn diagnose(
     let mut facts = evident(error);
     facts.destination = job.sinks.capabilities().described().join(", ");
     let Some(stop) = stop_of(error) else { return facts };
-    // `in_parts`: the source has no transactions of its own, which reading a part of a checkpoint could split.
+    // `in_parts` is false if the source has transactions of its own. Such a source is assumed to be like PostgreSQL's
+    // change capture, which rejects the command `seek` and can only start over with `reset` and a new snapshot.
     facts.needs_reset = source.as_ref().is_some_and(|source| !Repeatability::of(source.capabilities()).in_parts());
     facts.has_stated_start = source.as_ref().is_some_and(|source| source.capabilities().states_its_start());
     facts.is_stateful = job.transformation().step.properties.is_stateful;
@@ -168,7 +169,8 @@ async fn compare(
     let found = inspector.inspect(client).await?;
     facts.has_gone_back = found.last_txn().is_some_and(|last| builder.authority.has_gone_back(client, last));
 
-    // 1. Place the destination's last commit. One whose output may be lost counts only if it is the unknown output.
+    // 1. Place the destination's last commit. One whose output may be lost is disregarded, unless it is later than
+    // the job's and the job has stopped for unknown output. It then explains the stop, and becomes `Unverified`.
     let mut published = published(&inspector, client, &found, found.newest_record.is_some()).await?;
     let is_later = matches!(&published, LastPublished::Commit(last) if Some(last.write.txn) > last_write(&found));
     if !(is_later && stop_of(error) == Some(Stop::UnknownOutput)) {
@@ -180,7 +182,8 @@ async fn compare(
     };
     let is_unverified = matches!(&published, LastPublished::Commit(last) if last.loss.is_some());
     let Some(source) = source else {
-        // Another client may have written this partition's output, so a difference proves nothing.
+        // Another client may have written this partition's output, so a difference proves nothing. `Unverified` is
+        // recorded because the advice would otherwise be to continue after a commit whose output may be lost.
         if last_commit == LastCommit::Same || is_unverified {
             facts.last_commit = last_commit;
         }
@@ -202,7 +205,7 @@ async fn compare(
             facts.last_commit = LastCommit::Unrecorded;
         }
     }
-    source.restore_sample(notes.sample.as_ref());
+    source.restore_sample(notes.sample.as_ref()); // The check above is optional, and its seek may change the sample.
     let reached = reached_before_restore(job, source, &found).await?.or(reached);
 
     // 3. Check whether the source still has the input up to there.
@@ -215,6 +218,7 @@ async fn compare(
     if let Some(redrive) = redrive_client(&job.name) {
         has_other_input |= inspector.glance(&redrive).await.is_ok_and(|found| found.has_output());
     }
+    // With `needs_reset`, `Complete` means that the output mirrors tables, which a new snapshot rebuilds in full.
     let is_doubtful = since_start == Replay::Complete && has_other_input && !facts.needs_reset;
     facts.since_start = if is_doubtful { Replay::Unknown } else { since_start };
     Ok(())
@@ -233,7 +237,8 @@ fn place(published: &LastPublished, found: &Inspection, error: &JobError) -> Las
         _ => published.commit().map(|last| last.write.txn),
     };
     if loss_of(error) == Some(Loss::DestinationBehind) {
-        // Redriven rows are missing, or the job's state has gone back with the destination.
+        // The error proves a loss that these ids need not show: the missing rows may be those of the redrive client, or
+        // the job's state may have gone back with the destination.
         LastCommit::Earlier
     } else if txn.is_some() && (txn == last_write(found) || txn == found.undecided) {
         LastCommit::Same
@@ -264,6 +269,7 @@ pub(in crate::job) async fn check_resumable(
     };
     match checked {
         Ok(()) => Ok(None),
+        // `accept` can pass lost input later. A source with transactions is assumed unable to go back (`needs_reset`).
         Err(error) if error.replacement().is_some() || (error.is_lost() && can_repeat.in_parts()) => {
             Ok(Some(JobError::Source(error)))
         }

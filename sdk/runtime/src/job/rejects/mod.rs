@@ -14,6 +14,7 @@
 //! `inputs.can_repeat` describes the source. `by_rewind` means that a running attempt can return to its last commit,
 //! and `after_restart` that a new one can. `in_parts` means that the source has no transactions, so a part of a
 //! checkpoint may be committed. `config.siblings` shares the dead-letter budget among the splits of one process.
+//! A *rehearsal* is a trial run of `skip`, whose checkpoints are staged and then aborted.
 
 mod allowance;
 mod budget;
@@ -266,7 +267,7 @@ impl Rejects {
         written: u64,
     ) -> Result<u64, JobError> {
         let could_divert = self.can_divert();
-        self.inputs.can_repeat.observe(read);
+        self.inputs.can_repeat.observe(read); // A batch that ends inside a source transaction makes `in_parts` false.
         if could_divert && !self.can_divert() {
             return Err(JobError::UndeclaredBoundaries);
         }
@@ -308,6 +309,8 @@ impl Rejects {
         }
         self.buffer.outputs.release();
         // Without its outputs, a rejected checkpoint needs a replay in any case. A rewind does that in bounded memory.
+        // It is ruled out if the source has copied records (`copied_bytes`), because that one must not be read twice.
+        // `may_hide_state` excludes a repeatable step, which rewinds anyway, and an async one, whose responses vary.
         let reads_inputs_again = self.inputs.can_repeat.by_rewind() && self.inputs.copied_bytes == 0;
         if self.traits.step.may_hide_state() && reads_inputs_again {
             self.buffer.retention = Retention::Rewind;
@@ -374,17 +377,19 @@ impl Rejects {
         if searched == Searched::Postponed {
             // A sink that needs a transaction per input must not wait for several more.
             self.first_load = Some(if self.config.is_per_input { open.records_in + 1 } else { open.records_in * 2 });
-            self.inputs.release().await.map_err(JobError::Source)?;
+            self.inputs.release().await.map_err(JobError::Source)?; // The reader gets the source back, to read more.
         }
         Ok(searched)
     }
 
-    /// Whether a search can find the outputs of a timer that cause this error.
+    /// Whether a search can find the outputs of a timer that cause this error. A timer has no input to blame, so its
+    /// outputs become the dead letters. That needs `output_type`, which only a stateful job has.
     pub(super) fn can_search_timer(&self, error: &RuntimeError) -> bool {
         self.traits.output_type.is_some() && error.staging_scope().is_some()
     }
 
-    /// Commits a call of the timers whose `count` outputs the sink has rejected. The call is made again.
+    /// Commits a call of the timers whose `count` outputs the sink has rejected. The job does not have them any more
+    /// (`is_present: false`), so the search makes the call again.
     pub(super) async fn search_timer(
         &mut self,
         checkpoints: &mut impl Checkpoints,
@@ -462,7 +467,8 @@ impl Rejects {
         self.inputs.source.lock().await.split_records(self.splitting == Splitting::Rows);
         self.inputs.rewind().await.map_err(JobError::Source)?;
         if self.is_error_urgent() || self.is_batched() {
-            // The error would end the checkpoint at the first batch. The sink reports it again at the right one.
+            // An urgent error would end the checkpoint at the first batch, and with batches any error would cause
+            // another rewind. The sink reports it again at the right batch.
             self.sink_error = None;
         }
         let keep = Retention::KeepFor(inputs.saturating_mul(2));

@@ -7,6 +7,9 @@
 //! 2. Each connection starts at that previous cursor.
 //! 3. Pages up to the previous cursor are dropped, and then as many records as the position has counted.
 //! 4. The digest of the last counted record shows whether the feed has divided, lost or reordered those records.
+//!
+//! For example, the job has read `a` at cursor 4, and `b` and `c` at 5. It reconnects at 4 and drops two records at 5.
+//! If the feed sends `b c d`, then `d` is new. If it sends `c d`, the job stops, because `d` may be new or reordered.
 
 use std::{cmp::Ordering, collections::VecDeque, slice};
 
@@ -47,7 +50,7 @@ pub(super) enum Admission {
 struct Replay {
     /// The records before the position's cursor. They are either counted ones in smaller pages, or late events.
     before_cursor: usize,
-    /// The records at the position's cursor.
+    /// The records dropped at the position's cursor, or the whole count if earlier pages have had all counted ones.
     at_cursor: usize,
     /// The value of `at_cursor` at the record that has the digest `Group::last`, if that has come.
     last_found: Option<usize>,
@@ -161,7 +164,7 @@ impl<C> Order<C> {
             (Some(group), _) => group,
             // `start_at` and `seek` start after all records of their cursor.
             (None, None) => return Admission::Drop,
-            // Before the program called `increasing`, a cursor had a single page.
+            // Before the program called `increasing`, a cursor had a single page. `at.digest` identifies that page.
             (group @ None, Some(digest)) => {
                 let counted = if digest == page_digest::<R>([].iter()) { 0 } else { records.len() };
                 group.insert(Group { records: counted, ..Group::after(None) })
@@ -180,6 +183,7 @@ impl<C> Order<C> {
             return Admission::Drop;
         }
         // The extra dropped records are either counted ones in another order, or new ones in place of deleted ones.
+        // Dropping them could lose records and reading them could duplicate some, so the job stops.
         if counted_prefix.is_none() && replay.last_found_early().is_some() {
             return Admission::Reordered;
         }
@@ -201,25 +205,29 @@ impl<C> Order<C> {
     fn admit_later<R: Serialize>(&mut self, records: &[R], replay: Replay, at: &mut StreamPosition<C>) -> Admission {
         let has_previous = self.previous(at).is_some();
         let Some(group) = at.group.as_mut().filter(|group| replay.at_cursor < group.records) else {
-            return Admission::Advance { skipped: 0 };
+            return Admission::Advance { skipped: 0 }; // No counted record is outstanding, so this page repeats none.
         };
-        // The feed has deleted counted records, and new ones were dropped in their place.
+        // The cursor has ended short of the count, so the feed has deleted counted records. Those dropped after the
+        // last counted one are taken as new, and a connection with the lower count reads them.
         if let Some(lower_count) = replay.last_found_early() {
             group.records = lower_count;
             return Admission::Reconnect;
         }
+        // A connection from the position's own cursor need not repeat anything. Or the last counted record was the last
+        // one dropped, so no new record was dropped and no counted one follows.
         if !has_previous || replay.last_found.is_some() {
             return Admission::Advance { skipped: 0 };
         }
         // The feed has either joined the counted records with later ones, or it no longer has them.
         if let Some(skipped) = replay.counted_prefix(records, group) {
-            return Admission::Advance { skipped };
+            return Admission::Advance { skipped }; // The count and the digest agree on where the new records start.
         }
         self.ignores_previous = true;
         Admission::Reconnect
     }
 }
 
+/// Unlike `has_digest`, this skips the costly search for fields that the record's type has gained since.
 fn has_exact_digest<R: Serialize>(record: &R, expected: u64) -> bool {
     digest(slice::from_ref(record), &to_value) == expected
 }
