@@ -1,7 +1,8 @@
 //! Finds the control tables that have a job's position, and the name (its *spelling*) under which they know its table.
 //!
 //! The *control tables* are the sink's own, and each schema can have a pair. A *marker* there holds a job's position.
-//! A *namesake* is a table of the same name in any schema.
+//! A *namesake* is a table of the same name in any schema. A marker's `Relation` says which table it was written for:
+//! the `Same` as the sink's, a `Namesake` in another schema, or one that is `Gone` from its name.
 //!
 //! 1. The control tables in the search path, or in the default database, are used if their marker is for this table,
 //!    unless a [rebuilt table](crate::rebuilds) has replaced it.
@@ -66,7 +67,7 @@ impl<D: Driver> Control<D> {
             return Ok(home);
         }
         let namesakes = self.catalog(&D::Dialect::namesakes(&self.table)).await?;
-        // `status` and `reset` work without the table, and a run reports it.
+        // The query returns the sink's own table first. `status` and `reset` work without it, and a run reports it.
         let Some(own) = namesakes.first() else { return Ok(home) };
         home.table_schema.clone_from(&own.schema);
         // Without a job, a coordinator has the position and notices a missing marker.
@@ -85,7 +86,7 @@ impl<D: Driver> Control<D> {
                     return self.confirm_home(&live, home).await;
                 }
                 // The marker is that of another tenant's job. With the qualified name as its target, this job stops
-                // before it fences that one.
+                // before it fences that one, because the runtime rejects a position that was stored for other targets.
                 Relation::Namesake { spelling } if spelling == self.table && recorded.control.schema != own.schema => {
                     home.spelling = qualified::<D::Dialect>(&own.schema, &own.name);
                 }
@@ -136,6 +137,7 @@ impl<D: Driver> Control<D> {
         if !moves.is_empty() {
             home.doubtful = self.later_home(live).await?;
         }
+        // The table was rebuilt if its id is not the one in this marker, but the one in the job's marker elsewhere.
         if home.doubtful.is_none()
             && let Some(rebuilt) = self.rebuilt_at(live, controls).await?
         {
@@ -168,7 +170,8 @@ impl<D: Driver> Control<D> {
         Ok(newest.map(|other| other.control.schema))
     }
 
-    /// Marks the position in the control tables that the job leaves as possibly outdated.
+    /// Marks the position in the control tables that the job leaves as possibly outdated. The sink's `commit` calls
+    /// this whenever the job commits a position without output.
     pub(crate) async fn note_move(&self, job: &str) -> Result<(), SinkError> {
         let Some(schema) = &self.home().await?.doubtful else { return Ok(()) };
         let row = format!("{}, ''", text::<D::Dialect>(&format!("{MOVED}{job}")));
@@ -184,6 +187,7 @@ impl<D: Driver> Control<D> {
             return Ok(Some(schema.clone()));
         }
         // Tenants may share their table of dead letters, so only the output shows which control tables are the job's.
+        // Another pool may lead to another database, so that schema must then already have the marker of the letters.
         if self.is_for_letters()
             && let Some(job) = self.job()
             && let Some(output) = job.output()

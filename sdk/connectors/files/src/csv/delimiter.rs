@@ -41,7 +41,8 @@ pub(super) struct Choice {
     pub(super) doubt: Option<String>,
 }
 
-/// Chooses for a file with a header. `None` if two delimiters fit equally well.
+/// Chooses for a file with a header. `None` if two delimiters fit equally well and no reading is known. Nothing then
+/// shows which of them is right, so the caller fails and asks for `delimiter`, even in a job that has begun.
 pub(super) fn choose(readings: &[Reading<'_>]) -> Option<Choice> {
     let best = first_best(readings.iter(), Reading::rank)?;
     let rival = best.others(readings).find(|other| best.is_rivalled_by(other));
@@ -61,8 +62,8 @@ pub(super) fn choose(readings: &[Reading<'_>]) -> Option<Choice> {
     if best.rank().is_some() && best.others(readings).any(|other| other.rank() == best.rank()) {
         return None;
     }
-    // With a rival, only a job that has begun uses the choice. If it began before a ragged row was appended, it has
-    // read the table that starts higher.
+    // With a rival, only a job that has begun uses the choice. It has no known reading if it has not stored its
+    // columns, as in a directory. If it began before a ragged row was appended, it read the table that starts higher.
     let starts_higher = |rival: &Reading<'_>| rival.header_line() < best.header_line() && rival.is_table();
     let earlier = rival.filter(|rival| starts_higher(rival) && rival.includes_header_of(best));
     Some(earlier.filter(|_| !best.has_clear_header()).unwrap_or(best).chosen(doubt))

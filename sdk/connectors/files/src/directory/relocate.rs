@@ -1,7 +1,8 @@
 //! Moves a directory's position for an operator, as the commands `seek` and `skip` do. Blocks.
 //!
 //! To *pass* a file is to take it as read without returning its records. `position.visits` counts the finished steps,
-//! so it changes when a file ends. An entry's `traits` tell its file from the next one under that name.
+//! so it changes when a file ends. An entry's `traits` tell its file from the next one under that name. Of
+//! those, `first` is a hash of the first record, and `sample` has the checksums of a few other early records.
 
 use std::time::SystemTime;
 
@@ -66,7 +67,8 @@ pub(crate) fn relocate<T: Send + 'static>(
             let Some((file, error)) = open(from.clone())?.first_failure()? else { return Ok(None) };
             let mut reader = open(from)?;
             if reader.position.current.is_none() {
-                // The file may have inherited its position from another name.
+                // A listing stores the position that the file may have inherited from another name. It knows only the
+                // finished files, so it must not run while one is partly read.
                 reader.list_settled()?;
             }
             reader.set_aside(&file, false, Some(&error))?;
@@ -83,7 +85,8 @@ pub(crate) fn relocate<T: Send + 'static>(
 
 impl<T: Send + 'static> DirectoryReader<T> {
     fn first_failure(mut self) -> Result<Option<(Current, FileSourceError)>> {
-        // A visit may find a file overwritten, which the listing after it reports.
+        // The passes read the current file, the listed files, and those that a visit has found overwritten, which only
+        // the next listing reports. The first two ignore an error such as an outage, for which no file is to blame.
         for _ in 0..2 {
             if let Some((file, error)) = self.pass_queue()? {
                 return Ok(error.is_of_one_file().then_some((file, error)));
@@ -137,7 +140,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
             let start = match self.next_file() {
                 Ok(Some(start)) => start,
                 Ok(None) if self.plan.queue.is_empty() => return Ok(None),
-                Ok(None) => continue,
+                Ok(None) => continue, // Not reached: `next_file` empties the queue if a file has moved.
                 Err(error)
                     if error.is_of_one_file()
                         && let Some(file) = next =>
@@ -200,7 +203,8 @@ impl<T: Send + 'static> DirectoryReader<T> {
     /// continued after it had been read is passed instead.
     fn set_aside(&mut self, file: &Current, is_lost: bool, error: Option<&FileSourceError>) -> Result<()> {
         self.apply_entries()?;
-        // A lost file, or one with a continued line, keeps this stamp. It matches no file, and so forces another visit.
+        // A lost file, or one with a continued line, keeps this stamp. It matches no file, and so forces another visit,
+        // which reads the rest of a lost file if that is found again, or the lines after the continued one.
         let mut stamp = file.identity.map_or(0, removed);
         let mut traits = file.traits;
         let line_end = self.files.end_of_grown_line(&file.name, &file.at);

@@ -1,4 +1,8 @@
 //! Finds the files that may be older generations of a log. Blocks.
+//!
+//! `rotated::kin` returns the names of the logs that a file may come from, each with a `Kinship`. `Named` means that
+//! the name suffices, as with `app.log.1`. A `Likely` file, such as `app-2.log`, may be another process's log, so the
+//! caller needs more evidence, such as lines that it has read from this log.
 
 use std::{
     collections::HashMap,
@@ -90,7 +94,8 @@ fn beside(log: &Path, target: Option<&Path>, is_wanted: Filter<'_>) -> io::Resul
 }
 
 /// The files with related names beside the targets of links, and in the directories below `*.log` files, each with the
-/// index of its log. Directories that cannot be read are left out.
+/// index of its log. That extension is taken as the sign that an input is a log, and so may have archives below it.
+/// Directories that cannot be read are left out.
 pub(crate) fn elsewhere(logs: &[&Path], may_enter: &dyn Fn(&Path) -> bool) -> Vec<(usize, PathBuf, Kinship)> {
     let mut homes = HashMap::<_, HashMap<String, usize>>::new();
     for (index, log) in logs.iter().enumerate() {

@@ -27,7 +27,7 @@ pub(super) async fn relocate(settings: &Settings, request: &Relocate, committed:
     match request {
         Relocate::PastLoss if committed.lsn == Lsn::default() => claim_slot_before_snapshot(settings, committed).await,
         Relocate::PastLoss => accept_change(settings, committed).await,
-        Relocate::PastFailure => Ok(None),
+        Relocate::PastFailure => Ok(None), // `skip` asks to pass an unreadable file or message, and a slot has none.
         _ => Err(Cause::new(
             "change capture cannot seek: the slot has discarded earlier changes, and later ones depend on those that a \
              seek would skip. To add a new snapshot to the output, use `reset`",
@@ -38,6 +38,7 @@ pub(super) async fn relocate(settings: &Settings, request: &Relocate, committed:
 /// Adds the token of the change that stops the job to its position.
 async fn accept_change(settings: &Settings, committed: &CdcPosition) -> Result<Move, Cause> {
     let Err(error) = rehearse(settings, committed).await else { return Ok(None) };
+    // A mirror must equal its source, and unlike a log of changes it can be loaded again, so a gap makes it start over.
     if gap::is_gap(&error) && !settings.feeds_mirror() {
         return Ok(Some(gap::continuation(settings, committed))); // Continues with a new slot.
     }
@@ -55,6 +56,7 @@ async fn rehearse(settings: &Settings, committed: &CdcPosition) -> Result<(), Ca
     let mut settings = settings.clone();
     settings.until_caught_up = true;
     settings.is_rehearsal = true;
+    // A mirror follows or copies other changes, so only a removed table needs a token. The catalog alone shows that.
     if settings.feeds_mirror() {
         settings.accepted.extend_from_slice(&committed.accepted);
         let control = Control::open(&settings.publication).await?;

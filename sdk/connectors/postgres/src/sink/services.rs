@@ -47,7 +47,7 @@ async fn commit_owners(settings: Arc<Settings>, commits: Vec<TxnId>) -> Result<V
     Ok(owners)
 }
 
-/// The records that a `SqlxSink` has for this client, if its marker table is in the search path and readable. A job
+/// The records that a `SqlSink` has for this client, if its marker table is in the search path and readable. A job
 /// without a disk that last ran with that sink then stops, instead of starting over.
 async fn records_of_sqlx(settings: Arc<Settings>, client: ClientName) -> Result<Vec<(String, Vec<u8>)>, SinkError> {
     const DOING: &str = "look for the marker of an sqlx sink";

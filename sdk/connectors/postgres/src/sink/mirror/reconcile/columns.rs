@@ -41,6 +41,7 @@ impl Reconciler<'_> {
             let above = self.model.get(parent);
             let is_parent = |oid: &u32| self.current.table(*oid).is_some_and(|source| source.key() == above.key());
             let is_inherited = table.inherits.iter().any(is_parent) || self.model.get(id).is_partition;
+            // A parent that is not among the source's tables may be the target's own, so the table stays below it.
             if !is_inherited && self.current_names.contains(&above.key()) {
                 let action = format!("NO INHERIT {}", above.quoted());
                 self.alter(Need::FollowSchema, id, &action, format!("table {table} has no parent in the source"));
@@ -197,7 +198,7 @@ impl Reconciler<'_> {
             pairs.filter(|(was, now)| table.column_named(was).is_none() && old.column_named(now).is_none()).collect();
         for (was, now) in &renamed {
             let reason = format!("column {was:?} of table {table} was renamed to {now:?} in the source");
-            let is_untouched = self.original.get(id).column(now).is_none();
+            let is_untouched = self.original.get(id).column(now).is_none(); // The target lacked the new name.
             match (self.model.get(id).column(was), self.model.get(id).column(now)) {
                 (Some(_), None) => {
                     let owner = self.model.column_owner(id, was);
@@ -213,8 +214,9 @@ impl Reconciler<'_> {
                         }
                     });
                 }
-                // After several renames by hand, a name may have the values of another column.
+                // An earlier step has renamed the column through a parent, or an operator has made the only rename.
                 (None, Some(_)) if renamed.len() == 1 || is_untouched => {}
+                // If both names exist, or after several renames by hand, the new name may have another column's values.
                 (_, Some(_)) => self.require_copy(id, &reason),
                 (None, None) => {}
             }
@@ -262,6 +264,8 @@ impl Reconciler<'_> {
         if initial.is_some() {
             self.alter(need, root, &format!("ALTER COLUMN {name} DROP DEFAULT"), reason.clone());
         }
+        // This table may be an unpublished parent, so `require_copy` finds the published tables that have its rows.
+        // Without a previous definition the column may be new, so `fill_added_column` decides for each of those.
         if !self.is_added(table, column) && self.old(table).is_some() {
             self.require_copy(id, &reason); // The source had the column before, so the rows lack its values.
         }
@@ -282,6 +286,7 @@ impl Reconciler<'_> {
         let initial = self.current.initial_value(table.oid, &column.name);
         let planned = self.added.get(&(id, column.name.clone())); // The value from `add_column`, if it ran.
         if !self.is_added(table, column) {
+            // The column is not known to be new in the source. Every published table gets here, and marks only itself.
             if planned.is_some() {
                 self.changes.copies.insert(table.oid, format!("table {table} has no column {name} in the target"));
             }
