@@ -86,14 +86,14 @@ pub(crate) fn relocate<T: Send + 'static>(
 impl<T: Send + 'static> DirectoryReader<T> {
     fn first_failure(mut self) -> Result<Option<(Current, FileSourceError)>> {
         // The passes read the current file, the listed files, and those that a visit has found overwritten, which only
-        // the next listing reports. The first two ignore an error such as an outage, for which no file is to blame.
+        // the next listing reports. They ignore an error such as an outage, for which no file is to blame.
         for _ in 0..2 {
             if let Some((file, error)) = self.pass_queue()? {
                 return Ok(error.is_of_one_file().then_some((file, error)));
             }
             self.list_settled()?;
         }
-        self.pass_queue()
+        Ok(self.pass_queue()?.filter(|(_, error)| error.is_of_one_file()))
     }
 
     /// Passes the current file, which is not counted, and those with these modification times, even if they fail.

@@ -146,6 +146,15 @@ impl Reader {
         read
     }
 
+    fn note_state(&mut self, state: SourceState, read_at: Instant) {
+        self.has_ended = state == SourceState::Ended;
+        self.idle = match state {
+            SourceState::RateLimited(wait) => Some(self.rate_limited(read_at, wait)),
+            SourceState::Idle => Some(self.idle_at(read_at)),
+            SourceState::Active | SourceState::Ended => None,
+        };
+    }
+
     async fn read(&mut self) -> Result<Inputs, JobError> {
         let requested = self.pace.next_read(self.records_read).min(self.max_read());
         self.read_size.set(requested);
@@ -194,13 +203,8 @@ impl Reader {
         }
         self.pace.read(count, bytes.max(memory) + records.shallow_bytes());
         self.records_read = self.records_read.saturating_add(count);
-        self.has_ended = state == SourceState::Ended;
         let read_at = Instant::now();
-        self.idle = match state {
-            SourceState::RateLimited(wait) => Some(self.rate_limited(read_at, wait)),
-            SourceState::Idle => Some(self.idle_at(read_at)),
-            SourceState::Active | SourceState::Ended => None,
-        };
+        self.note_state(state, read_at);
         let info = ReadInfo {
             read_at,
             requested,
