@@ -29,8 +29,9 @@ use crate::{
     },
 };
 
-/// A job with a source and a sink. It also needs a place for its state: a `state_dir` from `ratified::prelude::JobExt`,
-/// [its destination](Self::state_in_destination), or a [`coordinator`](Self::coordinator).
+/// A job with a source and a sink. If all its sinks are remote, it keeps its state in
+/// [its destination](Self::state_in_destination) by default. Otherwise it needs a `state_dir` from
+/// `ratified::prelude::JobExt`, or a [`coordinator`](Self::coordinator).
 #[must_use = "a job does nothing until it is run"]
 pub struct JobBuilder<J: JobSource, S: TwoPhaseSink> {
     pub(super) job: DynJob,

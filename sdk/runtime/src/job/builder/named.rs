@@ -174,12 +174,13 @@ impl DynJob {
 
     /// Completes the settings, and starts the process. That calls `start_job` once it has chosen what decides commits.
     async fn launch(self, request: Option<Arc<Request>>) -> Result<Summary, RunError> {
-        let Self { source, steps, configured, previous_sink, mut settings, process } = self;
+        let Self { source, steps, configured, previous_sink, mut settings, mut process } = self;
         let health = process.health.clone();
         let _running = health.end_on_drop();
         let (name, sinks) = configured?;
         let of_sinks = sinks.capabilities();
         of_sinks.services.join_job(&name); // Calls the sinks' `on_job` hooks.
+        process.choose_default_place(&of_sinks);
         if let Some(previous) = &previous_sink {
             previous.capabilities().services.join_job(&name);
         }

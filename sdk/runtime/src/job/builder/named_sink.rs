@@ -23,8 +23,8 @@ use crate::{
 
 type Configured = Result<(ClientName, Arc<dyn DynSink>), Cause>;
 
-/// Configures a [`JobSink`]. It needs a `state_dir` from `ratified::prelude::JobSinkExt`,
-/// [`state_in_destination`](Self::state_in_destination), or a [`coordinator`](Self::coordinator).
+/// Configures a [`JobSink`]. A remote sink keeps its [state in the destination](Self::state_in_destination) by default.
+/// Any other needs a `state_dir` from `ratified::prelude::JobSinkExt`, or a [`coordinator`](Self::coordinator).
 #[must_use = "a sink does nothing until it is opened"]
 pub struct NamedSink<S> {
     configured: Configured,
@@ -144,6 +144,7 @@ fn open(
         let (client, sink) = configured.map_err(RuntimeError::Setup)?;
         let capabilities = sink.capabilities();
         capabilities.services.join_job(&client); // Gives the sink the job's name.
+        process.choose_default_place(&capabilities);
         if process.is_in_destination {
             check_directories(&capabilities, None, &process.durable_dirs).map_err(RuntimeError::Setup)?;
         }

@@ -17,9 +17,9 @@ use crate::{
     api::{ApiOptions, CoordinatorApi, Credential},
     caller_loop::{EmbeddedCoordinator, JobSinkBuilder},
     commit::{Authority, Coordinator, HeadRecords, Settings},
-    connector::author::check_local,
+    connector::{Capabilities, author::check_local},
     error::Cause,
-    job::{Health, Readiness, StopHandle},
+    job::{Health, Readiness, StopHandle, checks::diskless::check_directories},
     pending::{FileStore, MemoryStore},
     redact::escaped,
 };
@@ -103,6 +103,12 @@ impl Process {
         Ok(summary)
     }
 
+    /// A program that names no place for its state keeps it in the destination, unless a sink needs this host's disk.
+    pub(in crate::job) fn choose_default_place(&mut self, sinks: &Capabilities) {
+        let has_place = self.coordinator.is_some() || self.state_dir.is_some();
+        self.is_in_destination |= !has_place && check_directories(sinks, None, &self.durable_dirs).is_ok();
+    }
+
     /// Chooses what decides commits: a coordinator, which this starts if it is embedded, or the destination itself.
     pub(in crate::job) async fn start(
         &mut self,
@@ -141,7 +147,7 @@ impl Process {
         let Some((launch, dir)) = self.launcher.zip(self.state_dir.clone()) else {
             return Err(RunError::setup(
                 "the job has no coordinator; call .coordinator(url), or enable the feature `embedded` of ratified and \
-                 call .state_dir(path). A job without a disk can call .state_in_destination() instead",
+                 call .state_dir(path). A job whose sinks are all remote needs neither",
             ));
         };
         let done = StopHandle::default();
