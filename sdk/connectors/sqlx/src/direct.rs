@@ -3,21 +3,24 @@
 //! *attachments* are the dead letters and snapshots that it writes too. `home` finds the *control tables*, which have
 //! the markers, and the `spelling` under which they know the job's table.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use ratified_runtime::{
     SinkError,
     author::Capabilities,
     direct::{DirectSink, Marker},
-    spi::{CommittedPosition, DirectHooks, Positions},
+    spi::{CommittedPosition, DirectHooks, JoiningLetters, Positions},
 };
 use siphasher::sip::SipHasher13;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::{
     Driver, SqlSink, SqlTransaction,
     driver::is_postgres,
-    failure::{Failure, Origin},
-    handler::Function,
+    failure::{Failure, Origin, without_record},
+    handler::{Function, LeftOut},
+    joining::Joining,
     pool_use::WRITES_THROUGH_POOL,
     statements::{Expected, Kind, Scope, Statements as _, text},
     transaction::{Checks, DEFAULT_TIMEOUT, Open, Prologue, SHARED_TEMPORARY_TABLE},
@@ -32,25 +35,20 @@ fn lock_id(marker: &str, table: &str) -> i64 {
     (SipHasher13::new().hash(format!("{marker}/{table}").as_bytes()) >> 1).cast_signed()
 }
 
-/// Outside the handler, no record can have caused a failure.
-fn without_record(mut failure: Failure) -> Failure {
-    if failure.kind == Kind::Record {
-        failure.kind = Kind::Permanent;
-    }
-    failure
-}
-
 impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     async fn open<'t>(&self, transaction: &'t mut SqlTransaction<D>) -> Result<&'t mut Open<D>, SinkError> {
-        let SqlTransaction { name, open, attachments, .. } = transaction;
+        let SqlTransaction { name, open, attachments, time_waited, .. } = transaction;
         if let Some(open) = open {
             return Ok(open);
         }
+        let started = Instant::now();
         let turn = timeout(self.timeout, self.turn.clone().lock_owned()).await;
         let turn = turn.map_err(|_| SinkError::determinate("another transaction of this sink is still open"))?;
         let scope = self.scope(name).await?;
         let checks = self.checks(attachments.is_some()).await?;
-        Ok(open.insert(Open::begin(self.control.clone(), scope, checks, turn, None).await?))
+        let begun = Open::begin(self.control.clone(), scope, checks, turn, None).await?;
+        *time_waited = started.elapsed();
+        Ok(open.insert(begun))
     }
 
     /// `decides` is `false` for a spooled transaction. Its commit is already decided, so the job cannot divide it, and
@@ -62,7 +60,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
 
     /// Whether records of `each` would read one snapshot in MySQL, although the program has not chosen that.
     fn separates_by_default(&self) -> bool {
-        self.has_stale_reads.get() == Some(&true) && matches!(self.handler.function, Function::Each(_))
+        self.has_stale_reads.get() == Some(&true) && matches!(*self.handler.function, Function::Each(_))
     }
 
     /// Fails if the handler was seen to write through the pool. Such writes commit at once, so a retry repeats them.
@@ -170,6 +168,34 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         Err(open.fail(failure).await)
     }
 
+    /// Applies a batch inside a savepoint. See `Handler::apply_except` for `left_out`.
+    async fn try_batch(
+        &self,
+        transaction: &mut SqlTransaction<D>,
+        records: &[R],
+        left_out: Option<&mut LeftOut>,
+    ) -> Result<Result<(), SinkError>, SinkError> {
+        let open = self.open_for_records(transaction).await?;
+        open.run("SAVEPOINT ratified_batch").await?;
+        match self.handler.apply_and_find_cause(open, records, self.timeout, left_out).await {
+            Ok(()) => {
+                self.count_applied(open, records.len());
+                open.run("RELEASE SAVEPOINT ratified_batch").await.map(Ok)
+            }
+            Err(failure) if failure.kind == Kind::Record && self.check_pool_use().is_ok() => {
+                if !open.undo_batch(&failure).await? {
+                    // Only a new connection is free of the batch's rows in a temporary MEMORY table.
+                    return Err(self.fail(open, failure).await);
+                }
+                let error = Failure::locate(failure.index, SinkError::invalid_record(failure.cause));
+                // Without the driver's error, the verdict may hide a serialization failure.
+                let may_be_stale = failure.origin == Origin::Program && open.keeps_snapshot();
+                Ok(Err(if may_be_stale { error.may_be_stale() } else { error }))
+            }
+            Err(failure) => Err(self.fail(open, failure).await),
+        }
+    }
+
     async fn fail(&self, open: &mut Open<D>, failure: Failure) -> SinkError {
         if failure.kind == Kind::TableExists && open.calls > 1 {
             self.notices.add(SHARED_TEMPORARY_TABLE);
@@ -194,6 +220,8 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
             open: None,
             prologue: Prologue::default(),
             attachments: None,
+            letters: None,
+            time_waited: Duration::ZERO,
         })
     }
 
@@ -213,25 +241,7 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
         transaction: &mut SqlTransaction<D>,
         records: &[R],
     ) -> Result<Result<(), SinkError>, SinkError> {
-        let open = self.open_for_records(transaction).await?;
-        open.run("SAVEPOINT ratified_batch").await?;
-        match self.handler.apply_and_find_cause(open, records, self.timeout).await {
-            Ok(()) => {
-                self.count_applied(open, records.len());
-                open.run("RELEASE SAVEPOINT ratified_batch").await.map(Ok)
-            }
-            Err(failure) if failure.kind == Kind::Record && self.check_pool_use().is_ok() => {
-                if !open.undo_batch(&failure).await? {
-                    // Only a new connection is free of the batch's rows in a temporary MEMORY table.
-                    return Err(self.fail(open, failure).await);
-                }
-                let error = Failure::locate(failure.index, SinkError::invalid_record(failure.cause));
-                // Without the driver's error, the verdict may hide a serialization failure.
-                let may_be_stale = failure.origin == Origin::Program && open.keeps_snapshot();
-                Ok(Err(if may_be_stale { error.may_be_stale() } else { error }))
-            }
-            Err(failure) => Err(self.fail(open, failure).await),
-        }
+        self.try_batch(transaction, records, None).await
     }
 
     async fn flush(&self, transaction: &mut SqlTransaction<D>) -> Result<(), SinkError> {
@@ -254,7 +264,8 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
             self.control.note_move(&transaction.name).await?;
         }
         let objects = transaction.attachments.take().map(|attachments| attachments.take()).unwrap_or_default();
-        if !objects.is_empty() {
+        let letters = transaction.letters.take();
+        if !objects.is_empty() || letters.is_some() {
             self.open(&mut transaction).await?;
         }
         let positions = marker.positions.filter(|_| !self.is_redrive(&transaction));
@@ -267,6 +278,9 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
             self.invalidate_cache(&mut transaction).await?;
         }
         self.flush(&mut transaction).await?;
+        if let Some((letters, open)) = letters.zip(transaction.open.as_mut()) {
+            letters.write(open, marker).await?;
+        }
         let change = self.control.change(&transaction.name, marker.previous, marker.value).await?;
         let result = match transaction.open {
             Some(open) => open.commit(&objects, &change, marker).await,
@@ -337,6 +351,31 @@ impl<D: Driver, R: Send + Sync + 'static> DirectHooks for SqlSink<D, R> {
         if !self.is_redrive(transaction) {
             transaction.prologue.position = Some(position.clone());
         }
+    }
+
+    fn time_waited(&self, transaction: &SqlTransaction<D>) -> Duration {
+        transaction.time_waited
+    }
+
+    async fn try_write_except(
+        &self,
+        transaction: &mut SqlTransaction<D>,
+        records: &[R],
+        rejected: &mut LeftOut,
+    ) -> Result<Result<(), SinkError>, SinkError> {
+        let mut left_out = Vec::new();
+        let tried = self.try_batch(transaction, records, Some(&mut left_out)).await?;
+        Ok(tried.map(|()| *rejected = left_out))
+    }
+
+    async fn offer_letters(&self, letters: Vec<R>) -> Result<Option<JoiningLetters>, SinkError> {
+        Ok(Joining::of(self, letters).await?.map(|joining| Box::new(joining) as _))
+    }
+
+    fn add_letters(&self, transaction: &mut SqlTransaction<D>, letters: JoiningLetters) -> bool {
+        let letters = letters.downcast::<Joining<D>>().ok();
+        transaction.letters = letters.filter(|letters| letters.pool.is_same_pool(&self.control.pool));
+        transaction.letters.is_some()
     }
 
     async fn is_other_target(&self, id: &str) -> Result<bool, SinkError> {

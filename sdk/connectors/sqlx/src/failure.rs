@@ -52,6 +52,14 @@ pub(crate) struct Failure {
     pub(crate) is_in_transaction: bool,
 }
 
+/// Outside the output's handler, no record can have caused a failure.
+pub(crate) fn without_record(mut failure: Failure) -> Failure {
+    if failure.kind == Kind::Record {
+        failure.kind = Kind::Permanent;
+    }
+    failure
+}
+
 impl Failure {
     pub(crate) fn new(kind: Kind, message: impl Display) -> Self {
         Self::with_cause(kind, Cause::new(message.to_string()))

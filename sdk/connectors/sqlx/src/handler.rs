@@ -4,17 +4,17 @@ use std::{
     panic::AssertUnwindSafe,
     pin::Pin,
     sync::{
-        Mutex, PoisonError,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
 
 use futures_util::FutureExt as _;
-use ratified_runtime::BoxError;
+use ratified_runtime::{BoxError, SinkError};
 
 use crate::{
-    Driver,
+    Driver, Rejects,
     failure::{Failure, Origin},
     invalidation::Invalidation,
     pool_use::{PoolUse, watch},
@@ -35,13 +35,18 @@ pub trait StartCheck<'a, Db>: Fn(Db) -> HandlerFuture<'a> {}
 
 impl<'a, Db, F: Fn(Db) -> HandlerFuture<'a>> StartCheck<'a, Db> for F {}
 
-type Call<C, T> = Box<dyn for<'a> Fn(&'a mut C, &'a T) -> HandlerFuture<'a> + Send + Sync>;
+/// Only a handler of `batch_with_rejects` sees the last argument.
+type Call<C, T> = Box<dyn for<'a> Fn(&'a mut C, &'a T, &'a mut Rejects) -> HandlerFuture<'a> + Send + Sync>;
+
+/// The records that the handler has left out, by their ascending indexes.
+pub(crate) type LeftOut = Vec<(usize, SinkError)>;
 
 pub(crate) struct Handler<D: Driver, R> {
-    pub(crate) function: Function<D, R>,
+    pub(crate) function: Arc<Function<D, R>>,
     /// Runs the `on_invalidate` callbacks before the call that follows a rollback.
     pub(crate) invalidation: Invalidation,
-    pub(crate) pool_use: Mutex<PoolUse>, // Watches the early calls, to notice a handler that writes through the pool.
+    /// Watches the early calls, to notice a handler that writes through the pool.
+    pub(crate) pool_use: Arc<Mutex<PoolUse>>,
 }
 
 pub(crate) enum Function<D: Driver, R> {
@@ -108,7 +113,7 @@ impl Caller<'_> {
 }
 
 impl<D: Driver, R: Sync> Handler<D, R> {
-    pub(crate) const fn caller(&self, timeout: Duration) -> Caller<'_> {
+    pub(crate) fn caller(&self, timeout: Duration) -> Caller<'_> {
         Caller { timeout, invalidation: &self.invalidation, pool_use: &self.pool_use }
     }
 
@@ -116,13 +121,26 @@ impl<D: Driver, R: Sync> Handler<D, R> {
         *self.pool_use.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Applies all records. One that the handler leaves out fails the call, because the caller cannot replace it.
     pub(crate) async fn apply(&self, open: &mut Open<D>, records: &[R], timeout: Duration) -> Result<(), Failure> {
+        self.apply_except(open, records, timeout, None).await
+    }
+
+    /// With `left_out`, the records that the handler leaves out are listed there, and the others stay applied.
+    pub(crate) async fn apply_except(
+        &self,
+        open: &mut Open<D>,
+        records: &[R],
+        timeout: Duration,
+        left_out: Option<&mut LeftOut>,
+    ) -> Result<(), Failure> {
         let caller = self.caller(timeout);
-        match &self.function {
-            Function::Batch(handler, sizes) => in_slices(handler, sizes, open, records, caller).await,
+        match &*self.function {
+            Function::Batch(handler, sizes) => in_slices(handler, sizes, open, records, caller, left_out).await,
             Function::Each(handler) => {
+                let unused = &mut Rejects::default();
                 for (index, record) in records.iter().enumerate() {
-                    call(handler, open, record, caller).await.map_err(|failure| of_record(failure, index))?;
+                    call(handler, open, record, unused, caller).await.map_err(|failure| of_record(failure, index))?;
                 }
                 Ok(())
             }
@@ -142,12 +160,27 @@ fn may_be_too_large(failure: &Failure, records: usize) -> bool {
     records > STANDARD_BATCH && failure.kind == Kind::Permanent && failure.origin == Origin::Program
 }
 
+/// Lists the rejects of a slice of `count` records that begins at `start`. Without a list, the first one is a failure.
+fn list_rejects(rejects: &Rejects, start: usize, count: usize, left_out: Option<&mut LeftOut>) -> Result<(), Failure> {
+    rejects.check(count)?;
+    let mut named = rejects.iter().map(|(index, reason)| (start + index, reason));
+    if let Some(left_out) = left_out {
+        left_out.extend(named.map(|(index, reason)| (index, SinkError::invalid_record(reason))));
+        return Ok(());
+    }
+    match named.next() {
+        Some((index, reason)) => Err(of_record(Failure::new(Kind::Record, reason), index)),
+        None => Ok(()),
+    }
+}
+
 async fn in_slices<D: Driver, R: Sync>(
     handler: &Call<D::Connection, [R]>,
     sizes: &BatchSizes,
     open: &mut Open<D>,
     records: &[R],
     caller: Caller<'_>,
+    mut left_out: Option<&mut LeftOut>,
 ) -> Result<(), Failure> {
     let mut remaining = records;
     while !remaining.is_empty() {
@@ -157,9 +190,13 @@ async fn in_slices<D: Driver, R: Sync>(
         if has_savepoint {
             open.connection.run("SAVEPOINT ratified_slice").await?;
         }
-        match call(handler, open, slice, caller).await {
+        let mut rejects = Rejects::default();
+        match call(handler, open, slice, &mut rejects, caller).await {
             Ok(()) => {
                 sizes.succeeded(slice.len());
+                // A rollback follows a failure.
+                list_rejects(&rejects, start, slice.len(), left_out.as_deref_mut())
+                    .inspect_err(|_| caller.invalidation.mark_stale())?;
                 remaining = rest;
             }
             // `TableExists` means that an earlier call in this transaction may have left a temporary table.
@@ -190,18 +227,19 @@ async fn call<D: Driver, T: Sync + ?Sized>(
     handler: &Call<D::Connection, T>,
     open: &mut Open<D>,
     input: &T,
+    rejects: &mut Rejects,
     caller: Caller<'_>,
 ) -> Result<(), Failure> {
     open.calls += 1;
     let pool_use = *caller.pool_use.lock().unwrap_or_else(PoisonError::into_inner);
     if !pool_use.is_watched() {
         let connection = open.connection.inner()?;
-        return caller.run::<D>(async { handler(connection, input).await }).await;
+        return caller.run::<D>(async { handler(connection, input, rejects).await }).await;
     }
     let writes = pool_use.before_call(open).await?;
     let connection = open.connection.inner()?;
     let (result, has_taken) =
-        watch(&open.control.pool, caller.run::<D>(async { handler(connection, input).await })).await;
+        watch(&open.control.pool, caller.run::<D>(async { handler(connection, input, rejects).await })).await;
     result?;
     let pool_use = pool_use.after_call(open, writes, has_taken).await?;
     *caller.pool_use.lock().unwrap_or_else(PoisonError::into_inner) = pool_use;

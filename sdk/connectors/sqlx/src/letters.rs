@@ -7,8 +7,11 @@ use ratified_runtime::{BoxError, ClientName, SinkError, TxnId, direct::Marker, j
 use crate::{
     Driver,
     control::Control,
-    statements::{LETTERS, Statements, text},
+    statements::{LETTERS, Statements, qualified, text},
 };
+
+/// A statement ends at this size, which leaves room in the smallest default of MySQL's `max_allowed_packet`.
+const MAX_STATEMENT_BYTES: usize = 1 << 20;
 
 pub(crate) struct LetterTable {
     /// The statement up to its `VALUES`.
@@ -17,8 +20,36 @@ pub(crate) struct LetterTable {
     job_value: String,
 }
 
+impl LetterTable {
+    /// The requests that insert these letters in order. That is one statement unless they are large.
+    pub(crate) fn requests<DB: Statements>(&self, letters: &[DeadLetter]) -> Vec<String> {
+        let Self { insert, job_value } = self;
+        let mut requests = Vec::new();
+        let mut can_extend = false;
+        for letter in letters {
+            let (preparations, content) = DB::long_text(&letter.content);
+            let position = text::<DB>(&letter.position);
+            let reason = text::<DB>(&letter.stored_reason());
+            let row = format!("({position}, {content}, {reason}{job_value})");
+            let has_room = |last: &&mut String| can_extend && last.len() + row.len() <= MAX_STATEMENT_BYTES;
+            if !preparations.is_empty() {
+                // Such a text is in a variable, which must not stay in the pool.
+                requests.extend(preparations);
+                requests.push(format!("{insert} VALUES {row}; SET {content} = NULL"));
+                can_extend = false;
+            } else if let Some(last) = requests.last_mut().filter(has_room) {
+                last.extend([", ", &row]);
+            } else {
+                requests.push(format!("{insert} VALUES {row}"));
+                can_extend = true;
+            }
+        }
+        requests
+    }
+}
+
 impl<D: Driver> Control<D> {
-    /// Checks the table once. Letters are written after their commit is decided, when it is too late to reject one.
+    /// Checks the table once, so that a table that cannot hold letters stops the job at its start.
     pub(crate) async fn letter_table(&self) -> Result<&LetterTable, SinkError> {
         let check = || async {
             let quoted = self.checked_table().await?;
@@ -26,7 +57,11 @@ impl<D: Driver> Control<D> {
                 Some(job) => (", job", format!(", {}", text::<D::Dialect>(job))),
                 None => ("", String::new()),
             };
-            let insert = format!("INSERT INTO {quoted} (position, content, reason{column})");
+            // The output's handler may have changed the search path of the transaction that the letters join.
+            let found = self.run(&D::Dialect::namesakes(&self.table)).await?.rows();
+            let name =
+                found.first().map_or(quoted.clone(), |[schema, table, _]| qualified::<D::Dialect>(schema, table));
+            let insert = format!("INSERT INTO {name} (position, content, reason{column})");
             self.run(&format!("{insert} SELECT '', '', ''{value} FROM (SELECT 1) AS one WHERE 1 = 0")).await?;
             self.check_letter_columns(quoted).await?;
             Ok(LetterTable { insert, job_value: value })
@@ -56,20 +91,14 @@ impl<D: Driver> Control<D> {
         )))
     }
 
-    pub(crate) async fn insert_letter(&self, db: &mut D::Connection, letter: &DeadLetter) -> Result<(), BoxError> {
-        let LetterTable { insert, job_value } = self.letter_table().await?;
-        let (requests, content) = D::Dialect::long_text(&letter.content);
-        // Such a text is in a variable, which must not stay in the pool.
-        let clear = if requests.is_empty() { String::new() } else { format!("; SET {content} = NULL") };
-        for request in requests {
+    pub(crate) async fn insert_letters(&self, db: &mut D::Connection, letters: &[DeadLetter]) -> Result<(), BoxError> {
+        for request in self.letter_table().await?.requests::<D::Dialect>(letters) {
             D::execute(db, &request).await?;
         }
-        let position = text::<D::Dialect>(&letter.position);
-        let reason = text::<D::Dialect>(&letter.stored_reason());
-        D::execute(db, &format!("{insert} VALUES ({position}, {content}, {reason}{job_value}){clear}")).await
+        Ok(())
     }
 
-    /// The marker of a dead-letter sink lists its client's last commits that had letters.
+    /// The marker of a dead-letter sink lists its client's last commits whose letters it has spooled.
     pub(crate) async fn commit_owners(
         self: Arc<Self>,
         mut commits: Vec<TxnId>,

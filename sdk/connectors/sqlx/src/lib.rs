@@ -24,6 +24,7 @@ mod home;
 mod identity;
 mod inserts;
 mod invalidation;
+mod joining;
 mod lease;
 mod letters;
 mod mysql;
@@ -32,6 +33,7 @@ mod pipelined;
 mod pool_use;
 mod postgres;
 mod rebuilds;
+mod rejects;
 mod sharing;
 mod sink;
 mod statements;
@@ -46,6 +48,7 @@ pub use self::{
     cursor_row::CursorMove,
     driver::{Driver, DriverError, ServerError},
     handler::HandlerFuture,
+    rejects::Rejects,
     sink::SqlSink,
     statements::Isolation,
 };

@@ -16,7 +16,7 @@ use crate::{
     Driver,
     driver::is_postgres,
     failure::{Failure, Origin},
-    handler::Handler,
+    handler::{Handler, LeftOut},
     statements::{Kind, text},
     transaction::Open,
 };
@@ -42,15 +42,20 @@ fn max_calls<D: Driver>(failure: &Failure, call: Duration) -> usize {
 }
 
 impl<D: Driver, R: Sync> Handler<D, R> {
-    /// Like `apply`, directly after the savepoint `ratified_batch`.
+    /// Like `apply_except`, directly after the savepoint `ratified_batch`.
     pub(crate) async fn apply_and_find_cause(
         &self,
         open: &mut Open<D>,
         records: &[R],
         timeout: Duration,
+        mut left_out: Option<&mut LeftOut>,
     ) -> Result<(), Failure> {
         let started = Instant::now();
-        match self.apply(open, records, timeout).await {
+        let applied = self.apply_except(open, records, timeout, left_out.as_deref_mut()).await;
+        if let Some(left_out) = left_out.filter(|_| applied.is_err()) {
+            left_out.clear();
+        }
+        match applied {
             Err(failure) if max_calls::<D>(&failure, started.elapsed()) > 1 => {
                 if !self.roll_back_to(open, "ratified_batch").await? {
                     return Err(failure);

@@ -76,6 +76,16 @@ pub(crate) fn check_state(role: &str, settings: Option<&[[String; 2]]>) -> Strin
     )
 }
 
+/// Gives each of these settings that the transaction has changed its value again, until the transaction ends.
+pub(crate) fn reset_settings(settings: &[[String; 2]]) -> String {
+    let row = |[name, value]: &[String; 2]| format!("({}, {})", text::<Postgres>(name), text::<Postgres>(value));
+    format!(
+        "SELECT FROM (SELECT set_config(name, value, true) FROM (VALUES {}) AS settings (name, value) \
+         WHERE coalesce(current_setting(name, true), '') <> value) AS restored",
+        Vec::from_iter(settings.iter().map(row)).join(", ")
+    )
+}
+
 /// Returns the session's number of `SELECT` statements in MySQL, including those of procedures and triggers.
 pub(crate) const COUNT_READS: &str = "SHOW SESSION STATUS LIKE 'Com_select'";
 

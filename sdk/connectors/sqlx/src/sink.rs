@@ -13,7 +13,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::{Mutex, OnceCell};
 
 use crate::{
-    Driver, HandlerFuture, Isolation, StartCheck,
+    Driver, HandlerFuture, Isolation, Rejects, StartCheck,
     after_commit::AfterCommit,
     control::Control,
     cursor_row::MoveRow,
@@ -115,22 +115,69 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     {
         Self::new(
             Arc::new(Control::new(pool, table)),
-            Function::Each(Box::new(move |connection, input| handler(D::lend(connection), input))),
+            Function::Each(Box::new(move |connection, input, _| handler(D::lend(connection), input))),
         )
     }
 
     /// Like [`each`](Self::each), for batches that are never empty. The job splits a rejected batch until it has found
-    /// the record.
+    /// the record, which takes about 100 round trips. [`batch_with_rejects`](Self::batch_with_rejects) avoids that.
     ///
     /// The sink splits a batch for which a statement has more than 65,535 parameters. A single such record is invalid.
     pub fn batch<F>(pool: &D, table: &str, handler: F) -> Self
     where
         F: for<'a> Fn(D::Db<'a>, &'a [R]) -> HandlerFuture<'a> + Send + Sync + 'static,
     {
-        Self::new(
-            Arc::new(Control::new(pool, table)),
-            Function::Batch(Box::new(move |connection, input| handler(D::lend(connection), input)), BatchSizes::new()),
-        )
+        Self::batch_with_rejects(pool, table, move |db, records, _| handler(db, records))
+    }
+
+    /// Like [`batch`](Self::batch), for a handler that finds invalid records itself. It names each in [`Rejects`], and
+    /// writes the others. The named records become dead letters, and the rest of the batch stays.
+    ///
+    /// ```no_run
+    /// use ratified::prelude::*;
+    ///
+    /// struct Usage { tenant: String, units: i64 }
+    ///
+    /// fn usage(pool: &sqlx::PgPool) -> SqlSink<sqlx::PgPool, Usage> {
+    ///     SqlSink::batch_with_rejects(pool, "usage", |db, events: &[Usage], rejects| Box::pin(async move {
+    ///         let known: Vec<String> = sqlx::query_scalar("SELECT name FROM tenants").fetch_all(&mut *db).await?;
+    ///         let mut tenants = Vec::new();
+    ///         let mut units = Vec::new();
+    ///         for (index, event) in events.iter().enumerate() {
+    ///             if known.contains(&event.tenant) {
+    ///                 tenants.push(event.tenant.as_str());
+    ///                 units.push(event.units);
+    ///             } else {
+    ///                 rejects.add(index, "unknown tenant");
+    ///             }
+    ///         }
+    ///         let insert = sqlx::query("INSERT INTO usage SELECT * FROM unnest($1, $2)");
+    ///         insert.bind(tenants).bind(units).execute(db).await?;
+    ///         Ok(())
+    ///     }))
+    /// }
+    /// ```
+    ///
+    /// **Write nothing for a named record.** The sink does not undo it, and
+    /// [`check_handler`](crate::spi::check_handler) finds a handler that does. If the handler returns an error, its
+    /// rejects do not count.
+    ///
+    /// In these cases, a named record rejects its batch, and the job repeats the others without it:
+    ///
+    /// * It is the first after a checkpoint without any.
+    /// * An input of the batch has several outputs. They become one dead letter together.
+    /// * The sink is a member of a `Composite`.
+    ///
+    /// Without a dead-letter sink, a named record is like any other [invalid one](Cause::invalid_record).
+    pub fn batch_with_rejects<F>(pool: &D, table: &str, handler: F) -> Self
+    where
+        F: for<'a> Fn(D::Db<'a>, &'a [R], &'a mut Rejects) -> HandlerFuture<'a> + Send + Sync + 'static,
+    {
+        let function = Function::Batch(
+            Box::new(move |connection, records, rejects| handler(D::lend(connection), records, rejects)),
+            BatchSizes::new(),
+        );
+        Self::new(Arc::new(Control::new(pool, table)), function)
     }
 
     fn new(control: Arc<Control<D>>, function: Function<D, R>) -> Self {
@@ -141,7 +188,11 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         }
         Self {
             control,
-            handler: Handler { function, invalidation: Invalidation::default(), pool_use: Default::default() },
+            handler: Handler {
+                function: Arc::new(function),
+                invalidation: Invalidation::default(),
+                pool_use: Default::default(),
+            },
             move_row: None,
             on_begin: Vec::new(),
             after_commit: AfterCommit::default(),
@@ -204,7 +255,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     /// connection, and it seems to be the one that writes. Default: `false`.
     #[must_use]
     pub fn allow_pool_reads(mut self, is_allowed: bool) -> Self {
-        self.handler.pool_use = if is_allowed { PoolUse::ALLOWED } else { PoolUse::default() }.into();
+        self.handler.pool_use = Arc::new(if is_allowed { PoolUse::ALLOWED } else { PoolUse::default() }.into());
         self
     }
 
@@ -292,6 +343,10 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
 
     /// Like [`write_ahead`](Self::write_ahead), for a job's `dead_letters`. The sink gets a marker apart from the
     /// output's.
+    ///
+    /// If the job's output is a `SqlSink` on the same pool, this handler runs at the end of that sink's transaction
+    /// instead. It keeps a transaction of its own if it has an `isolation`, a `transaction_per_input` or an
+    /// `on_invalidate`.
     pub fn for_dead_letters(self) -> Direct<Self>
     where
         R: Serialize + DeserializeOwned,
@@ -326,7 +381,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
             capabilities = capabilities.commit_owners(move |commits| for_owners.clone().commit_owners(commits));
         }
         // Such a handler was probably written for a transaction of its own. READ COMMITTED would remove its gap locks.
-        if self.may_read_stale_rows() && matches!(self.handler.function, Function::Each(_)) {
+        if self.may_read_stale_rows() && matches!(*self.handler.function, Function::Each(_)) {
             capabilities.checkpoint_hint.is_per_input = true;
         }
         if let Some(overwrites) = self.overwrites {
@@ -418,15 +473,21 @@ impl<D: Driver> SqlSink<D, DeadLetter> {
     /// must be `longtext` in the character set `utf8mb4`. The job checks the table when it starts.
     ///
     /// If the table then has a text column `job` that can hold the job's name, each letter gets that name.
+    ///
+    /// If the job's output is a `SqlSink` on the same pool, the letters are part of its transaction. Otherwise they are
+    /// spooled, and a second transaction writes them.
     pub fn dead_letters(pool: &D, table: &str) -> Direct<Self> {
         let mut control = Control::new(pool, table);
         control.has_letters = true;
         let control = Arc::new(control);
         let shared = control.clone();
-        let insert = Function::Each(Box::new(move |connection: &mut D::Connection, letter: &DeadLetter| {
-            let control = shared.clone();
-            Box::pin(async move { control.insert_letter(connection, letter).await })
-        }));
+        let insert = Function::Batch(
+            Box::new(move |connection: &mut D::Connection, letters: &[DeadLetter], _| {
+                let control = shared.clone();
+                Box::pin(async move { control.insert_letters(connection, letters).await })
+            }),
+            BatchSizes::new(),
+        );
         Self::new(control, insert).for_dead_letters()
     }
 }

@@ -69,6 +69,9 @@ pub(crate) struct Details {
     /// The commit that wrote the letter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) commit: Option<TxnId>,
+    /// The job, for a sink that can otherwise tell it only from the commits that it has staged itself.
+    #[serde(default, rename = "job", skip_serializing_if = "Option::is_none")]
+    pub(crate) stored_job: Option<ClientName>,
     /// What the source needs to parse the content, such as a CSV header.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) format: Option<serde_json::Value>,

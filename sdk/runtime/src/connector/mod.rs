@@ -37,8 +37,8 @@ pub use self::{
     claims::{ClaimStore, Claims},
     commit_record::{CommitRecord, RecordChange},
     hooks::{
-        BlockRead, CapabilitiesExt, DirectHooks, LagProbe, SinkRecordHooks, SourceHooks, SourceRecordHooks,
-        WriterHooks, WriterRecordHooks,
+        BlockRead, CapabilitiesExt, DirectHooks, JoiningLetters, LagProbe, SinkRecordHooks, SourceHooks,
+        SourceRecordHooks, WriterHooks, WriterRecordHooks,
     },
     job_context::JobContext,
     job_info::{IndexStorage, JobInfo, is_durable},

@@ -107,6 +107,11 @@ impl Services {
         }
     }
 
+    /// Whether jobs can share this sink for their dead letters, and `redrive` must tell them apart.
+    pub(crate) fn tells_jobs_apart(&self) -> bool {
+        !self.commit_owners.is_empty()
+    }
+
     pub(crate) async fn commit_owners(&self, commits: &[TxnId]) -> Result<BTreeMap<TxnId, ClientName>, SinkError> {
         let mut owners = BTreeMap::new();
         for lookup in &self.commit_owners {

@@ -10,7 +10,7 @@ use super::{
     WriterHooks, hooks,
 };
 use crate::{
-    connector::{SinkRecordHooks, WriterRecordHooks},
+    connector::{SinkRecordHooks, WriterRecordHooks, hooks::JoiningLetters},
     error::SinkError,
 };
 
@@ -244,8 +244,28 @@ impl<S: TwoPhaseSink, W: Wrapper<S>> WriterRecordHooks for WrappedWriter<S, W> {
         hooks::try_write(&mut self.inner, txn, handle, records).await
     }
 
+    async fn try_write_except(
+        &mut self,
+        txn: &TxnContext,
+        handle: &mut S::Handle,
+        records: &mut Vec<S::Record>,
+        rejected: &mut Vec<(usize, SinkError)>,
+    ) -> Result<Result<(), SinkError>, SinkError> {
+        let Some(hooks) = self.inner.record_hooks() else { return self.try_write(txn, handle, records).await };
+        if let Err(error) = self.wrapper.before_write(txn, records) {
+            return Ok(Err(error));
+        }
+        hooks.try_write_except(txn, handle, records, rejected).await
+    }
+
     async fn undo_write(&mut self, txn: &TxnContext, handle: &mut S::Handle) -> Result<(), SinkError> {
         hooks::undo_write(&mut self.inner, txn, handle).await
+    }
+
+    // `offer_letters` is not forwarded, because the wrapper of a dead-letter sink would then see none of its commits.
+    async fn add_letters(&mut self, txn: &TxnContext, letters: JoiningLetters) -> Result<bool, SinkError> {
+        let Some(hooks) = self.inner.record_hooks() else { return Ok(false) };
+        hooks.add_letters(txn, letters).await
     }
 }
 

@@ -127,6 +127,10 @@ pub enum Choice {
     SplitsPages,
     /// A stream without `increasing` starts some connections before their cursor.
     ResumesEarly,
+    /// Dead letters are part of the output's transaction.
+    JoinedLetters,
+    /// The sink stages a batch without its bad records, and names them.
+    NamedRejects,
 }
 
 /// A seed has one value of each row.
@@ -185,6 +189,8 @@ const OPTIONS: &[Choice] = &[
     SlowPublishing,
     LeavesState,
     SplitsPages,
+    JoinedLetters,
+    NamedRejects,
 ];
 /// A seed with `Stream` has about half of these. Each also implies a stream.
 pub(super) const STREAM_OPTIONS: &[Choice] = &[Increasing, UntilEnd, ResumesEarly];
@@ -216,6 +222,8 @@ const CONFLICTS: &[(Choice, &[Choice])] = &[
     // A job can divide only input that it can read again, and only before the decision.
     (LeavesState, &[Staged, Consuming, WriteAhead, Paged, Boundaries, Channel, OwnLoop, TwoTables]),
     (SplitsPages, &[Replayable, Boundaries, Channel]),
+    (JoinedLetters, &[Staged, Consuming, WriteAhead, NoDeadLetters, OwnLoop]),
+    (NamedRejects, &[Staged, Consuming, Direct, WriteAhead, NoDeadLetters, OwnLoop]),
     (Redrive, &[NoDeadLetters]),
     (Channel, &[Pause, Parks, HandsOver]),
     (Pause, &[OneCopy, RollingDeploy]),

@@ -5,7 +5,8 @@ use ratified_runtime::{
     ErrorScope, SinkError,
     author::Capabilities,
     direct::{Direct, DirectSink, Marker, Spool},
-    spi::{CommittedPosition, DirectHooks},
+    job::DeadLetter,
+    spi::{CommittedPosition, DirectHooks, JoiningLetters},
 };
 
 use super::{
@@ -15,6 +16,7 @@ use super::{
     link::Link,
     records::Objects,
     simulation::Checked,
+    situations::Situation,
     table::{Row, Table},
 };
 
@@ -27,6 +29,7 @@ pub(super) fn direct<R: Row>(link: &Link) -> Direct<Table<R>> {
 
 pub(super) struct Transaction<R> {
     rows: Vec<R>,
+    letters: Vec<DeadLetter>,
     /// The database's count at `begin`.
     failovers: u64,
     began_at: Option<CommittedPosition>,
@@ -34,7 +37,7 @@ pub(super) struct Transaction<R> {
 
 impl<R: Row> Transaction<R> {
     fn begin(database: &Database) -> Self {
-        Self { rows: Vec::new(), failovers: database.failovers, began_at: None }
+        Self { rows: Vec::new(), letters: Vec::new(), failovers: database.failovers, began_at: None }
     }
 
     /// The positions must be those before and after the transaction's rows.
@@ -151,7 +154,9 @@ impl<R: Row> DirectSink for Table<R> {
             }
             let mut objects = vec![(name, Some(value))];
             objects.extend(positions.map(|(previous, next)| move_cursor(&link, database, previous, next)));
-            database.apply(Write { objects, ..R::insert(transaction.rows) });
+            let mut write = Write { objects, ..R::insert(transaction.rows) };
+            write.letters.extend(transaction.letters);
+            database.apply(write);
             Ok(())
         };
         if !self.link.sim.strikes(Choice::LateResponse, one_in) {
@@ -192,5 +197,40 @@ impl<R: Row> DirectHooks for Table<R> {
 
     fn begins_at(&self, transaction: &mut Transaction<R>, position: &CommittedPosition) {
         transaction.began_at = Some(position.clone());
+    }
+
+    async fn try_write_except(
+        &self,
+        transaction: &mut Transaction<R>,
+        rows: &[R],
+        rejected: &mut Vec<(usize, SinkError)>,
+    ) -> Result<Result<(), SinkError>, SinkError> {
+        if !self.link.sim.has(Choice::NamedRejects) {
+            return self.try_write(transaction, rows).await;
+        }
+        let mut accepted = Vec::new();
+        let mut named = Vec::new();
+        for (index, row) in rows.iter().enumerate() {
+            match self.check_row(row).await {
+                Ok(()) => accepted.push(row.clone()),
+                Err(error) => named.push((index, error)),
+            }
+        }
+        self.write(transaction, &accepted).await?;
+        if !named.is_empty() {
+            self.link.sim.reach(Situation::RecordsLeftOut);
+        }
+        *rejected = named;
+        Ok(Ok(()))
+    }
+
+    async fn offer_letters(&self, letters: Vec<R>) -> Result<Option<JoiningLetters>, SinkError> {
+        Ok(self.link.sim.has(Choice::JoinedLetters).then(|| Box::new(letters) as _))
+    }
+
+    fn add_letters(&self, transaction: &mut Transaction<R>, letters: JoiningLetters) -> bool {
+        transaction.letters = *letters.downcast().expect("dead letters");
+        self.link.sim.reach(Situation::LettersJoined);
+        true
     }
 }

@@ -283,8 +283,8 @@ impl Link {
         if state.lost_writes_at >= Some(self.started_ms) {
             let State { database, model, may_have_diverged, .. } = &mut *state;
             *may_have_diverged = true;
-            // Letters that follow their commit's rows in the new primary are no orphans.
-            if database.rows.len() == database.rows_at_failover {
+            // Letters that follow their commit's rows in the new primary are no orphans, nor are those that join them.
+            if database.rows.len() == database.rows_at_failover && !self.sim.has(Choice::JoinedLetters) {
                 model
                     .orphans
                     .extend(database.letters[letters_before..].iter().map(|letter| letter_subject(&letter.content)));

@@ -36,6 +36,10 @@ pub enum Situation {
     SeparatedInputs,
     /// A feed whose cursors have no known order has resumed before its cursor.
     UnorderedOverlap,
+    /// The output's transaction has taken dead letters.
+    LettersJoined,
+    /// The sink has staged a batch without its bad records.
+    RecordsLeftOut,
 }
 
 /// Every situation, with choices that make it likely.
@@ -54,4 +58,6 @@ pub const SITUATIONS: &[(Situation, &[Choice])] = &[
     (FirstDeploy, &[Direct, Adds, NamedJob]),
     (SeparatedInputs, &[LeavesState]),
     (UnorderedOverlap, &[ResumesEarly]),
+    (LettersJoined, &[JoinedLetters, RareRejections]),
+    (RecordsLeftOut, &[NamedRejects, RareRejections, NoSteps]),
 ];

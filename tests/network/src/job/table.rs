@@ -110,6 +110,13 @@ impl<R: Row> Table<R> {
         Err(if sim.one_in(2) { error.at_record(index) } else { error })
     }
 
+    pub(super) async fn check_row(&self, row: &R) -> Result<(), SinkError> {
+        match self.find(std::slice::from_ref(row), Defect::Write).await {
+            Some(_) => Err(SinkError::invalid_record("bad record at write")),
+            None => Ok(()),
+        }
+    }
+
     fn is_blocked(&self, record: Record) -> bool {
         let sim = &self.link.sim;
         // `skip` would pass the record, although the model expects its row.

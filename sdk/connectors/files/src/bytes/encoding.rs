@@ -65,8 +65,10 @@ pub(crate) fn to_convert(start: &[u8], declared: Option<TextEncoding>) -> Option
 
 /// The error of a [`Converter`] whose input is UTF-8 already.
 #[derive(Debug, Error)]
-#[error("this is UTF-8 text, but the source declares {0}; remove that setting, or give the file a byte order mark. If \
-    it is {0} after all, first convert it with iconv")]
+#[error(
+    "this is UTF-8 text, but the source declares {0}; remove that setting, or give the file a byte order mark. If \
+    it is {0} after all, first convert it with iconv"
+)]
 pub(super) struct AlreadyUtf8(&'static str);
 
 /// Counts the sequences of bytes that are not ASCII. A legacy decoder accepts UTF-8 text, and garbles it.

@@ -7,7 +7,7 @@ use std::{
 
 use ratified_runtime::{
     ErrorScope, SinkError, TxnContext, TxnId,
-    spi::{Certainty, CommitRecord},
+    spi::{Certainty, CommitRecord, JoiningLetters},
 };
 use tokio::time::{Instant, sleep};
 
@@ -18,6 +18,7 @@ use super::{
     copy::Connection,
     direct, fence,
     handle::Staging,
+    joining::Joining,
     ledger,
     pool::Pool,
     pruning::Pruner,
@@ -113,6 +114,16 @@ impl Connections {
         } else {
             self.release(conn);
         }
+    }
+
+    /// Inserts dead letters in the marked transaction, if they are for its database. A failure rolls it back.
+    pub(super) async fn add_letters(&mut self, letters: JoiningLetters) -> Result<bool, SinkError> {
+        let letters = letters.downcast::<Joining>().ok().filter(|letters| letters.has_database_of(&self.settings));
+        let Some(letters) = letters else { return Ok(false) };
+        let Some((conn, watch)) = self.marked.take() else { return Ok(false) };
+        letters.insert(&conn).await?;
+        self.marked = Some((conn, watch));
+        Ok(true)
     }
 
     pub(super) async fn decide(&mut self, txn: &TxnContext) -> Result<(), SinkError> {

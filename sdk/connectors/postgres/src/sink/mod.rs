@@ -30,6 +30,7 @@ mod fence;
 mod fitness;
 mod handle;
 mod identity;
+mod joining;
 mod keyed;
 mod ledger;
 mod markers;

@@ -105,7 +105,9 @@ impl Targets {
                 } else {
                     None
                 };
-                let insert = if settings.is_direct && keyed.is_none() && !behaviour.has_insert_rules {
+                // Dead letters may join the output's direct commit.
+                let may_insert = settings.is_direct || !settings.guards_tables;
+                let insert = if may_insert && keyed.is_none() && !behaviour.has_insert_rules {
                     plan_insert(table, &name, &Column::read_all(session, table).await?)
                 } else {
                     None

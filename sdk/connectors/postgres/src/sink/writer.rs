@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use ratified_runtime::{
     CommitOrder, SinkError, SinkWriter, TxnContext,
     author::escaped,
-    spi::{Current, Stage, WriterCapabilities, WriterHooks, WriterRecordHooks},
+    spi::{Current, JoiningLetters, Stage, WriterCapabilities, WriterHooks, WriterRecordHooks},
 };
 use tokio::time::Instant;
 
@@ -23,6 +23,7 @@ use super::{
     fault::Fault,
     handle::{Method, PostgresHandle, Staging},
     identity::FilledTables,
+    joining::{self, Joining},
     keyed::remembering,
     new_columns::NewFields,
     pool::Pool,
@@ -211,6 +212,25 @@ impl<R: Send + 'static> WriterRecordHooks for PostgresWriter<R> {
             open.undo_write();
         }
         self.current.put(Ok(Stage::Open(open)))
+    }
+
+    async fn offer_letters(&mut self, txn: &TxnContext, letters: Vec<R>) -> Result<Option<JoiningLetters>, SinkError> {
+        if self.settings.guards_tables || self.settings.has_chosen_staging || self.settings.is_keyed() {
+            return Ok(None);
+        }
+        let Some(runs) = joining::encode(&mut self.encoder, &letters, &self.settings) else { return Ok(None) };
+        // A record type other than `DeadLetter` shows its columns only now.
+        if self.encoder.tables.len() > self.targets.tables.len() {
+            let conn = self.conns.take(txn).await?;
+            Arc::make_mut(&mut self.targets).extend(conn.session(), &self.settings, &self.encoder.tables).await?;
+            self.conns.release(conn);
+        }
+        let joining = Joining::new(self.settings.clone(), self.targets.clone(), runs);
+        Ok(joining.map(|joining| Box::new(joining) as _))
+    }
+
+    async fn add_letters(&mut self, _: &TxnContext, letters: JoiningLetters) -> Result<bool, SinkError> {
+        self.conns.add_letters(letters).await
     }
 }
 

@@ -9,6 +9,7 @@ mod direct;
 mod duplicates;
 mod invariant;
 mod keyed;
+mod letters;
 mod operations;
 mod outages;
 mod placeholder;

@@ -53,6 +53,7 @@ const CLOCK_TICK: Duration = Duration::from_secs(1);
 /// | Rollbacks, of transactions and to savepoints | A write through the pool, or a cache of uncommitted data |
 /// | All records in one transaction | A read through the pool, or a setting that reaches later records |
 /// | Batches of several sizes | A batch handler that loses repeated keys or changes their order |
+/// | The same, with the handler's [`Rejects`](crate::Rejects) | A wrong index, or a write for a rejected record |
 /// | A second sink applies one record | A cache that is stale after a takeover |
 ///
 /// The check sees only what `read` returns, and runs no concurrent writer. It respects the sink's options, such as
@@ -131,7 +132,7 @@ where
         let next_second = Instant::now() + CLOCK_TICK;
 
         let sink = (self.sink)();
-        let is_batch = matches!(sink.handler.function, Function::Batch(..));
+        let is_batch = matches!(*sink.handler.function, Function::Batch(..));
         let mut result = Ok(());
         for run in plan::runs(count, is_batch, sink.declared.checkpoint_hint.splits_pages) {
             match self.run(&run, &mut expected, &mut read).await {

@@ -38,6 +38,8 @@ pub(super) enum Calls {
     /// Each record is written, rolled back to a savepoint and written again.
     TwicePerRecord,
     Batch,
+    /// What the handler writes beside the records that it names as rejects is kept, as in a job's search.
+    BatchWithRejects,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -104,6 +106,12 @@ pub(super) fn runs(count: usize, is_batch: bool, is_per_input: bool) -> Vec<Run>
         }
     }
     let size = if is_per_input { 1 } else { count };
+    if is_batch {
+        let keeping = |step| Step { calls: Calls::BatchWithRejects, ..step };
+        for size in [size, size.min(2)] {
+            runs.push(run(format!("batches of {size} with named rejects"), all(size, Suspect::Rejects).map(keeping)));
+        }
+    }
     for index in (0..count).step_by(count.div_ceil(MAX_TAKEOVERS).max(1)) {
         let suspect = if is_batch { Suspect::Batch } else { Suspect::SharedTransaction };
         let before = commits(0..index, size, suspect).map(batched);

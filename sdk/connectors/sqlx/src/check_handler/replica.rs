@@ -151,13 +151,14 @@ impl<D: Driver, R: Send + Sync + 'static> Replica<D, R> {
         let mut transaction = self.0.begin(&marker.key).await?;
         self.0.begins_at(&mut transaction, &CommittedPosition::default());
         let mut letters = Letters::new();
-        let size = if step.calls == Calls::Batch { step.records.len() } else { 1 };
+        let is_batch = matches!(step.calls, Calls::Batch | Calls::BatchWithRejects);
+        let size = if is_batch { step.records.len() } else { 1 };
         for start in step.records.clone().step_by(size) {
             let batch = start..start + size;
             if step.calls == Calls::TwicePerRecord {
                 self.write_and_undo(&mut transaction, records, batch.clone()).await?;
             }
-            letters.extend(self.write(&mut transaction, records, batch).await?);
+            letters.extend(self.write(&mut transaction, records, batch, step.calls).await?);
         }
         self.0.flush(&mut transaction).await?;
         if step.ending == Ending::Commit {
@@ -175,13 +176,20 @@ impl<D: Driver, R: Send + Sync + 'static> Replica<D, R> {
         transaction: &mut SqlTransaction<D>,
         records: &[R],
         batch: Range<usize>,
+        calls: Calls,
     ) -> Result<Letters, Interruption> {
         let mut letters = Letters::new();
         let mut rejected_batches = Vec::new();
         let mut remaining = vec![batch];
         while let Some(batch) = remaining.pop() {
             let slice = records.get(batch.clone()).unwrap_or_default();
-            let Err(error) = self.0.try_write(transaction, slice).await? else { continue };
+            let mut left_out = Vec::new();
+            let tried = match calls {
+                Calls::BatchWithRejects => self.0.try_write_except(transaction, slice, &mut left_out).await?,
+                _ => self.0.try_write(transaction, slice).await?,
+            };
+            letters.extend(left_out.iter().map(|(index, error)| (batch.start + index, error.to_string())));
+            let Err(error) = tried else { continue };
             if batch.len() == 1 {
                 letters.insert(batch.start, error.to_string());
             } else {
@@ -208,7 +216,7 @@ impl<D: Driver, R: Send + Sync + 'static> Replica<D, R> {
         batch: Range<usize>,
     ) -> Result<(), Interruption> {
         self.0.open_for_records(transaction).await?.run("SAVEPOINT ratified_check").await?;
-        self.write(transaction, records, batch).await?;
+        self.write(transaction, records, batch, Calls::PerRecord).await?;
         self.0.handler.invalidation.mark_stale(); // The program's `on_invalidate` must run after a rollback.
         let warnings = D::Dialect::AFTER_ROLLBACK;
         let undo = format!("ROLLBACK TO SAVEPOINT ratified_check{warnings}; RELEASE SAVEPOINT ratified_check");

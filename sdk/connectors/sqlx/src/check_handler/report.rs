@@ -41,6 +41,7 @@ pub(super) enum Suspect {
     UndoneCache,
     SharedTransaction,
     Batch,
+    Rejects,
     StaleCache,
 }
 
@@ -111,6 +112,10 @@ impl Suspect {
                 "the handler treats a batch differently from its single records, as when a key repeats in it",
                 "apply every record, combine those of one key before an upsert or a joined UPDATE, keep their order, \
                  and write nothing once per batch",
+            ],
+            Self::Rejects => [
+                "the handler writes something for a record that it names in `rejects`, or names a wrong index",
+                "decide about each record before writing, and pass its index in the slice of that call to Rejects::add",
             ],
             Self::StaleCache => [
                 "a cache is stale after another copy of the job has written",

@@ -6,7 +6,8 @@
 //! 1. The transaction begins with the guard and the savepoint `ratified_start`.
 //! 2. The handler runs. If it fails, `rollback` takes over.
 //! 3. The *flush* proves that this is still the same transaction and has not failed, and runs deferred constraints.
-//! 4. The session gets its own role back, and writes the checkpoint's [attachments](crate::attachments).
+//! 4. The session gets its own role back, and writes the checkpoint's [dead letters](crate::joining) and
+//!    [attachments](crate::attachments).
 //! 5. One request replaces the marker and commits, so a frozen process never holds the marker's lock.
 //!
 //! After a commit, the next transaction in PostgreSQL needs only one request for step 1. If it also omits the
@@ -27,7 +28,8 @@ use crate::{
     control::Control,
     driver::is_postgres,
     failure::Failure,
-    sharing::{COUNT_READS, SHARED_SNAPSHOT, check_state, take_reads},
+    joining::Joining,
+    sharing::{COUNT_READS, SHARED_SNAPSHOT, check_state, reset_settings, take_reads},
     statements::{Expected, Isolation, Kind, Reply, Scope, Statements},
     store,
     survey::Survey,
@@ -51,6 +53,9 @@ pub struct SqlTransaction<D: Driver> {
     pub(crate) prologue: Prologue,
     /// Set if the transaction decides a checkpoint.
     pub(crate) attachments: Option<Arc<Attachments<D>>>,
+    pub(crate) letters: Option<Box<Joining<D>>>,
+    /// The time that it took to get the connection and to begin.
+    pub(crate) time_waited: Duration,
 }
 
 impl<D: Driver> fmt::Debug for SqlTransaction<D> {
@@ -101,6 +106,8 @@ pub(crate) struct Open<D: Driver> {
     restore_role: String,
     stage: Stage,
     proof: Proof,
+    /// Statements that follow the flush and share the commit's request. Each ends with a semicolon.
+    queued: String,
     checks: Checks,
     /// In MySQL, the result of [`COUNT_READS`] at the start. A higher one at the flush shows that the handler has read.
     pub(crate) reads: Option<u64>,
@@ -141,6 +148,7 @@ impl<D: Driver> Open<D> {
             restore_role: String::new(),
             stage: Stage::Writing,
             proof,
+            queued: String::new(),
             checks,
             reads: None,
             acquired_at,
@@ -248,6 +256,36 @@ impl<D: Driver> Open<D> {
         Ok(())
     }
 
+    pub(crate) fn queue(&mut self, statement: &str) {
+        self.queued.extend([statement, ";"]);
+    }
+
+    /// Undoes the handler's `SET LOCAL` for the statements that are queued next.
+    pub(crate) fn queue_settings_reset(&mut self) {
+        if let Some(statement) = self.checks.survey.settings.as_deref().map(reset_settings) {
+            self.queue(&statement);
+        }
+    }
+
+    /// The queued statements, after the flush if that was left to the commit.
+    fn take_queued(&mut self) -> String {
+        let queued = std::mem::take(&mut self.queued);
+        if self.stage == Stage::Flushed {
+            return queued;
+        }
+        format!("{} {}; {}; {queued}", self.sharing_check(), D::Dialect::FLUSH, self.restore_role)
+    }
+
+    /// Sends what would otherwise share the commit's request. The transaction is flushed afterwards.
+    pub(crate) async fn send_queued(&mut self, marker: Marker<'_>) -> Result<(), SinkError> {
+        let sql = self.take_queued();
+        if !sql.is_empty() {
+            self.execute_commit(&sql, marker).await?;
+        }
+        self.stage = Stage::Flushed;
+        Ok(())
+    }
+
     /// `change` is the marker's compare-and-set. If it matches no row, the request fails before its `COMMIT`.
     pub(crate) async fn commit(
         mut self,
@@ -255,14 +293,11 @@ impl<D: Driver> Open<D> {
         change: &str,
         marker: Marker<'_>,
     ) -> Result<(), SinkError> {
-        let mut sql = String::new();
-        if self.stage != Stage::Flushed {
-            sql = format!("{} {}; {};", self.sharing_check(), D::Dialect::FLUSH, self.restore_role);
-            // Attachments take requests of their own, and need the session's role too.
-            if !objects.is_empty() {
-                self.execute_commit(&std::mem::take(&mut sql), marker).await?;
-            }
+        // Attachments take requests of their own, and need the session's role too.
+        if !objects.is_empty() {
+            self.send_queued(marker).await?;
         }
+        let mut sql = self.take_queued();
         for object in objects {
             store::replace(&mut self.connection, object).await.map_err(|failure| self.control.failed(failure))?;
         }

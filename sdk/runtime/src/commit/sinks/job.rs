@@ -278,6 +278,10 @@ impl DynJobSink {
         self.transactions.staged_bytes()
     }
 
+    pub(crate) const fn time_writing(&self) -> Duration {
+        self.transactions.time_writing
+    }
+
     /// Whether the next commit publishes a transaction of the sink. Valid after `seal`.
     pub(crate) fn has_staged(&self) -> bool {
         self.sealed.is_some()

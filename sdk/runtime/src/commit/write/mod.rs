@@ -112,6 +112,9 @@ pub(crate) struct Transactions {
     bytes: u64,
     /// The mean size of recently staged records.
     pub(crate) bytes_per_record: u64,
+    /// The total time that the output sink has spent on kept records. It has no wait for a connection, for dead letters
+    /// or for an earlier commit, which smaller checkpoints would not shorten.
+    pub(crate) time_writing: Duration,
     /// Set from `enter` to `leave`. If the next call finds it set, a call was cancelled.
     is_busy: bool,
 }
@@ -161,6 +164,7 @@ impl Transactions {
             counted_bytes: 0,
             bytes: 0,
             bytes_per_record: 0,
+            time_writing: Duration::ZERO,
             is_busy: false,
         }
     }

@@ -1,10 +1,14 @@
 //! Staging for a caller that keeps its records, and can abort a transaction and stage them again.
 
+use std::time::Duration;
+
+use tokio::time::Instant;
+
 use super::{Then, Transactions};
 use crate::{
     backoff::Retrier,
     commit::error::{Result, RuntimeError, WriterCall},
-    connector::erased::{Batch, Rejected},
+    connector::erased::{Batch, DynWriter, Rejected},
     error::SinkError,
 };
 
@@ -13,6 +17,22 @@ pub(crate) enum StageOutcome {
     Staged,
     /// Nothing was staged, and the transaction is still usable.
     Declined(RuntimeError),
+}
+
+/// Measures one write without the writer's waits.
+struct WriteTimer {
+    started: Instant,
+    waited_before: Duration,
+}
+
+impl WriteTimer {
+    fn start(writer: &dyn DynWriter) -> Self {
+        Self { started: Instant::now(), waited_before: writer.time_waited() }
+    }
+
+    fn stop(self, writer: &dyn DynWriter) -> Duration {
+        self.started.elapsed().saturating_sub(writer.time_waited().saturating_sub(self.waited_before))
+    }
 }
 
 impl Transactions {
@@ -33,8 +53,11 @@ impl Transactions {
         loop {
             let (writer, open) = self.writing()?;
             open.txn.is_single_batch = is_single_batch;
+            let timer = WriteTimer::start(&**writer);
             let written = writer.write_borrowed(&open.txn, &mut open.handle, records).await;
             open.txn.is_single_batch = false;
+            let time = timer.stop(&**writer);
+            self.time_writing += time;
             match written {
                 Ok(()) => break,
                 Err(error) => self.prepare_rewrite(&mut retrier, records.len() == count, error).await?,
@@ -78,7 +101,11 @@ impl Transactions {
         let mut retrier = self.step_retrier(WriterCall::Write);
         let tried = loop {
             let (writer, open) = self.writing()?;
-            match writer.try_write(&open.txn, &mut open.handle, records, rejected.as_deref_mut()).await {
+            let timer = WriteTimer::start(&**writer);
+            let tried = writer.try_write(&open.txn, &mut open.handle, records, rejected.as_deref_mut()).await;
+            let time = timer.stop(&**writer);
+            self.time_writing += time;
+            match tried {
                 Ok(tried) => break tried, // An inner error is a rejection that has left the transaction usable.
                 Err(error) => self.prepare_rewrite(&mut retrier, records.len() as u64 == count, error).await?,
             }

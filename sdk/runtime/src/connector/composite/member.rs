@@ -1,6 +1,6 @@
 //! One sink of a composite, and the route that feeds it.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use ratified_protocol::TxnId;
 
@@ -13,6 +13,7 @@ use crate::{
         Capabilities, Decider, TwoPhaseSink, TxnContext, WriterCapabilities,
         author::of_writer,
         erased::{Batch, DynCommitter, DynSink, DynWriter, Handle, erase_sink},
+        hooks::JoiningLetters,
     },
     error::SinkError,
 };
@@ -185,11 +186,24 @@ impl<R> MemberWriter<R> {
         Ok(())
     }
 
+    /// Offers the records of the last `route`.
+    pub(super) async fn offer_letters(&mut self, txn: &TxnContext) -> Result<Option<JoiningLetters>, SinkError> {
+        self.writer.offer_letters(txn, std::mem::take(&mut self.routed)).await.map_err(of_writer)
+    }
+
+    pub(super) async fn add_letters(&mut self, txn: &TxnContext, letters: JoiningLetters) -> Result<bool, SinkError> {
+        self.writer.add_letters(txn, letters).await
+    }
+
     pub(super) async fn decide(&mut self, txn: &TxnContext, handle: &MemberHandle) -> Result<(), SinkError> {
         self.writer.decide(txn, &*self.handle_type.resolve(handle)?).await
     }
 
     pub(super) fn staged_bytes(&self) -> u64 {
         self.writer.staged_bytes()
+    }
+
+    pub(super) fn time_waited(&self) -> Duration {
+        self.writer.time_waited()
     }
 }

@@ -1,6 +1,6 @@
 //! Stages one transaction in every member.
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
 use async_trait::async_trait;
 use futures_util::future::join_all;
@@ -12,7 +12,7 @@ use super::{
     names::MemberName,
 };
 use crate::{
-    connector::{SinkWriter, TxnContext, WriterCapabilities, WriterHooks, WriterRecordHooks},
+    connector::{SinkWriter, TxnContext, WriterCapabilities, WriterHooks, WriterRecordHooks, hooks::JoiningLetters},
     error::{ErrorScope, SinkError},
 };
 
@@ -128,6 +128,10 @@ impl<R: Send + 'static> WriterHooks for CompositeWriter<R> {
     fn staged_bytes(&self) -> u64 {
         self.members.iter().map(|member| member.staged_bytes()).sum()
     }
+
+    fn time_waited(&self) -> Duration {
+        self.members.iter().map(|member| member.time_waited()).max().unwrap_or_default()
+    }
 }
 
 #[async_trait]
@@ -181,5 +185,18 @@ impl<R: Send + 'static> WriterRecordHooks for CompositeWriter<R> {
 
     async fn undo_write(&mut self, txn: &TxnContext, handle: &mut CompositeHandle) -> Result<(), SinkError> {
         undo(txn, self.with_handles(handle)?).await
+    }
+
+    /// Letters for several sinks are staged in all of them, because a handle has either every member or none.
+    async fn offer_letters(&mut self, txn: &TxnContext, letters: Vec<R>) -> Result<Option<JoiningLetters>, SinkError> {
+        let [member] = self.members.as_mut_slice() else { return Ok(None) };
+        member.route(&letters);
+        let offered = member.offer_letters(txn).await;
+        named(member.name(), offered)
+    }
+
+    async fn add_letters(&mut self, txn: &TxnContext, letters: JoiningLetters) -> Result<bool, SinkError> {
+        let Some(member) = self.decider.and_then(|index| self.members.get_mut(index)) else { return Ok(false) };
+        member.add_letters(txn, letters).await
     }
 }

@@ -7,7 +7,7 @@
 //! The marker also holds the *claims*: small records that name the job's owning process and its last commit. If
 //! `TxnContext::record` is set, the writer checks them at `begin` and updates them in `decide`.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use ratified_protocol::{ClientName, TxnId};
@@ -23,7 +23,7 @@ use crate::{
     connector::{
         CommitRecord, SinkWriter, TxnContext, WriterCapabilities, WriterHooks, WriterRecordHooks,
         author::{Current, Stage},
-        hooks::{begin_deciding, target_id},
+        hooks::{JoiningLetters, begin_deciding, target_id},
     },
     error::{Certainty, SinkError},
 };
@@ -93,6 +93,33 @@ fn with_certainty(error: SinkError, certainty: Certainty) -> SinkError {
 impl<S: DirectSink> DirectWriter<S> {
     pub(super) fn new(adapter: Direct<S>, kind: WriterKind) -> Self {
         Self { adapter, kind, current: Current::default(), spooled_bytes: 0 }
+    }
+
+    /// An inner error rejects a record: the sink has undone only this batch, so the transaction stays open. An outer
+    /// error ends the transaction. A spool cannot undo a batch, so all of its errors are outer ones.
+    async fn try_batch(
+        &mut self,
+        txn: &TxnContext,
+        handle: &mut DirectHandle,
+        records: &mut Vec<S::Record>,
+        rejected: Option<&mut Vec<(usize, SinkError)>>,
+    ) -> Result<Result<(), SinkError>, SinkError> {
+        let mut open = match self.current.take_open(txn)? {
+            Open::InDestination(open) if !records.is_empty() => open,
+            spool_or_empty_batch => {
+                self.current.put(Ok(Stage::Open(spool_or_empty_batch)))?;
+                return self.write_borrowed(txn, handle, records).await.map(Ok);
+            }
+        };
+        let sink = self.adapter.sink();
+        let tried = match sink.hooks().zip(rejected) {
+            Some((hooks, rejected)) => hooks.try_write_except(&mut open.transaction, records, rejected).await,
+            None => sink.try_write(&mut open.transaction, records).await,
+        };
+        match tried {
+            Ok(batch_result) => self.current.put(Ok(Stage::Open(Open::InDestination(open)))).map(|()| batch_result),
+            Err(error) => self.current.put(Err(with_certainty(error, Certainty::Indeterminate))).map(Ok),
+        }
     }
 }
 
@@ -257,6 +284,13 @@ impl<S: DirectSink> WriterHooks for DirectWriter<S> {
     fn staged_bytes(&self) -> u64 {
         self.spooled_bytes
     }
+
+    fn time_waited(&self) -> Duration {
+        match (self.current.open(), self.adapter.sink().hooks()) {
+            (Some(Open::InDestination(open)), Some(hooks)) => hooks.time_waited(&open.transaction),
+            _ => Duration::ZERO,
+        }
+    }
 }
 
 #[async_trait]
@@ -278,27 +312,42 @@ impl<S: DirectSink> WriterRecordHooks for DirectWriter<S> {
         self.current.put(written.map(|()| Stage::Open(open)))
     }
 
-    /// An inner error rejects a record: the sink has undone only this batch, so the transaction stays open. An outer
-    /// error ends the transaction. A spool cannot undo a batch, so all of its errors are outer ones.
     async fn try_write(
         &mut self,
         txn: &TxnContext,
         handle: &mut DirectHandle,
         records: &mut Vec<S::Record>,
     ) -> Result<Result<(), SinkError>, SinkError> {
-        match self.current.take_open(txn)? {
-            Open::InDestination(mut open) if !records.is_empty() => {
-                match self.adapter.sink().try_write(&mut open.transaction, records).await {
-                    Ok(batch_result) => {
-                        self.current.put(Ok(Stage::Open(Open::InDestination(open)))).map(|()| batch_result)
-                    }
-                    Err(error) => self.current.put(Err(with_certainty(error, Certainty::Indeterminate))).map(Ok),
-                }
+        self.try_batch(txn, handle, records, None).await
+    }
+
+    async fn try_write_except(
+        &mut self,
+        txn: &TxnContext,
+        handle: &mut DirectHandle,
+        records: &mut Vec<S::Record>,
+        rejected: &mut Vec<(usize, SinkError)>,
+    ) -> Result<Result<(), SinkError>, SinkError> {
+        self.try_batch(txn, handle, records, Some(rejected)).await
+    }
+
+    async fn offer_letters(
+        &mut self,
+        _: &TxnContext,
+        letters: Vec<S::Record>,
+    ) -> Result<Option<JoiningLetters>, SinkError> {
+        let Some(hooks) = self.adapter.sink().hooks() else { return Ok(None) };
+        hooks.offer_letters(letters).await
+    }
+
+    async fn add_letters(&mut self, txn: &TxnContext, letters: JoiningLetters) -> Result<bool, SinkError> {
+        let mut stage = self.current.take(txn)?;
+        let is_added = match (&mut stage, self.adapter.sink().hooks()) {
+            (Stage::Prepared(Prepared::InDestination(open)), Some(hooks)) => {
+                hooks.add_letters(&mut open.transaction, letters)
             }
-            spool_or_empty_batch => {
-                self.current.put(Ok(Stage::Open(spool_or_empty_batch)))?;
-                self.write_borrowed(txn, handle, records).await.map(Ok)
-            }
-        }
+            _ => false,
+        };
+        self.current.put(Ok(stage)).map(|()| is_added)
     }
 }

@@ -1,6 +1,6 @@
 //! The sink traits without their types. Only `commit_output` has a default, so an implementation can omit no other.
 
-use std::{any::Any, fmt, sync::Arc};
+use std::{any::Any, fmt, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use ratified_protocol::{ClientName, Epoch, Outcome, TxnId};
@@ -10,7 +10,8 @@ use super::{AnyBlockFormat, AnyHandle, Batch, BatchSize, Erased, Handle, typed};
 use crate::{
     connector::{
         Capabilities, Claims, Committed, Decider, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext,
-        WriterCapabilities, hooks,
+        WriterCapabilities,
+        hooks::{self, JoiningLetters},
     },
     error::SinkError,
 };
@@ -58,11 +59,14 @@ pub(crate) trait DynWriter: Send {
     ) -> Result<Result<(), SinkError>, SinkError>;
     async fn undo_write(&mut self, txn: &TxnContext, handle: &mut Handle) -> Result<(), SinkError>;
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut Handle) -> Result<(), SinkError>;
+    async fn offer_letters(&mut self, txn: &TxnContext, letters: Batch) -> Result<Option<JoiningLetters>, SinkError>;
+    async fn add_letters(&mut self, txn: &TxnContext, letters: JoiningLetters) -> Result<bool, SinkError>;
     async fn decide(&mut self, txn: &TxnContext, handle: &Handle) -> Result<(), SinkError>;
     /// Whether a sink besides the deciding one has staged a part of the transaction.
     fn has_other_parts(&self) -> bool;
     fn is_full(&self) -> bool;
     fn staged_bytes(&self) -> u64;
+    fn time_waited(&self) -> Duration;
 }
 
 #[async_trait]
@@ -187,6 +191,16 @@ impl<W: SinkWriter<Handle: AnyHandle>> DynWriter for ErasedWriter<W> {
         self.writer.pre_commit(txn, handle.typed_mut()).await
     }
 
+    async fn offer_letters(&mut self, txn: &TxnContext, letters: Batch) -> Result<Option<JoiningLetters>, SinkError> {
+        let Some(hooks) = self.writer.record_hooks() else { return Ok(None) };
+        hooks.offer_letters(txn, letters.into_vec()).await
+    }
+
+    async fn add_letters(&mut self, txn: &TxnContext, letters: JoiningLetters) -> Result<bool, SinkError> {
+        let Some(hooks) = self.writer.record_hooks() else { return Ok(false) };
+        hooks.add_letters(txn, letters).await
+    }
+
     async fn decide(&mut self, txn: &TxnContext, handle: &Handle) -> Result<(), SinkError> {
         self.writer.decide(txn, handle.typed()).await
     }
@@ -201,6 +215,10 @@ impl<W: SinkWriter<Handle: AnyHandle>> DynWriter for ErasedWriter<W> {
 
     fn staged_bytes(&self) -> u64 {
         self.writer.hooks().staged_bytes()
+    }
+
+    fn time_waited(&self) -> Duration {
+        self.writer.hooks().time_waited()
     }
 }
 

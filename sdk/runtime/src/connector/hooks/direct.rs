@@ -1,7 +1,10 @@
 //! The hooks of a sink with atomic transactions.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 
+use super::JoiningLetters;
 use crate::{
     connector::direct::{CommittedPosition, DirectSink},
     error::SinkError,
@@ -44,6 +47,38 @@ pub trait DirectHooks: DirectSink {
     /// the sink [tracks the position](crate::spi::CapabilitiesExt::tracks_position). The default does nothing.
     fn begins_at(&self, transaction: &mut Self::Transaction, position: &CommittedPosition) {
         let _ = (transaction, position);
+    }
+
+    /// See [`WriterHooks::time_waited`](super::WriterHooks::time_waited).
+    fn time_waited(&self, _transaction: &Self::Transaction) -> Duration {
+        Duration::ZERO
+    }
+
+    /// See [`WriterRecordHooks::try_write_except`](super::WriterRecordHooks::try_write_except).
+    ///
+    /// # Errors
+    /// As for [`try_write`](DirectSink::try_write), which the default calls.
+    async fn try_write_except(
+        &self,
+        transaction: &mut Self::Transaction,
+        records: &[Self::Record],
+        _rejected: &mut Vec<(usize, SinkError)>,
+    ) -> Result<Result<(), SinkError>, SinkError> {
+        self.try_write(transaction, records).await
+    }
+
+    /// See [`WriterRecordHooks::offer_letters`](super::WriterRecordHooks::offer_letters).
+    ///
+    /// # Errors
+    /// Any error ends the transaction.
+    async fn offer_letters(&self, _letters: Vec<Self::Record>) -> Result<Option<JoiningLetters>, SinkError> {
+        Ok(None)
+    }
+
+    /// Keeps the letters for the [`commit`](DirectSink::commit) of a flushed transaction. See
+    /// [`WriterRecordHooks::add_letters`](super::WriterRecordHooks::add_letters).
+    fn add_letters(&self, _transaction: &mut Self::Transaction, _letters: JoiningLetters) -> bool {
+        false
     }
 
     /// Like [`target_id`](DirectSink::target_id), for a sink that keeps that id with the marker of this key. It is

@@ -14,7 +14,10 @@ mod source;
 pub use self::{
     capabilities::CapabilitiesExt,
     direct::DirectHooks,
-    sink::{SinkRecordHooks, WriterHooks, WriterRecordHooks, check_record, try_write, undo_write, write_borrowed},
+    sink::{
+        JoiningLetters, SinkRecordHooks, WriterHooks, WriterRecordHooks, check_record, try_write, undo_write,
+        write_borrowed,
+    },
     source::{BlockRead, LagProbe, SourceHooks, SourceRecordHooks},
 };
 pub(super) use self::{

@@ -1,5 +1,7 @@
 //! The hooks of a two-phase sink and its writer.
 
+use std::{any::Any, time::Duration};
+
 use async_trait::async_trait;
 
 use super::NoHooks;
@@ -7,6 +9,9 @@ use crate::{
     connector::{BlockFormat, EncodedBlock, RecordSize, SinkWriter, TxnContext, WriterCapabilities},
     error::SinkError,
 };
+
+/// Dead letters on their way into the output's transaction. Only the connector that has made them knows their type.
+pub type JoiningLetters = Box<dyn Any + Send>;
 
 /// See [`TwoPhaseSink::record_hooks`](crate::TwoPhaseSink::record_hooks).
 pub trait SinkRecordHooks<R>: Send + Sync {
@@ -39,6 +44,12 @@ pub trait WriterHooks {
     /// The total bytes staged by this writer, used for a metric and to estimate a job's memory. Default: 0.
     fn staged_bytes(&self) -> u64 {
         0
+    }
+
+    /// How long the writes of the open transaction have waited for a connection. That time does not count towards the
+    /// sink's [write time](crate::CheckpointHint::write_time). Default: zero.
+    fn time_waited(&self) -> Duration {
+        Duration::ZERO
     }
 }
 
@@ -128,6 +139,29 @@ pub trait WriterRecordHooks: SinkWriter {
     async fn undo_write(&mut self, txn: &TxnContext, handle: &mut Self::Handle) -> Result<(), SinkError> {
         let _ = (txn, handle);
         Err(cannot_undo())
+    }
+
+    /// For the writer of a dead-letter sink: converts a checkpoint's letters for the output's
+    /// [`add_letters`](Self::add_letters), and stages nothing. If the output takes them, this sink gets no other call
+    /// for the transaction. The default, `None`, makes the job stage them here.
+    ///
+    /// # Errors
+    /// Any error ends the transaction.
+    async fn offer_letters(
+        &mut self,
+        _txn: &TxnContext,
+        _letters: Vec<Self::Record>,
+    ) -> Result<Option<JoiningLetters>, SinkError> {
+        Ok(None)
+    }
+
+    /// For a direct writer, after `pre_commit`: makes `decide` commit these letters with the output, or neither.
+    /// Returns `false`, as the default does, unless their table is known to be in the same database.
+    ///
+    /// # Errors
+    /// Any error ends the transaction.
+    async fn add_letters(&mut self, _txn: &TxnContext, _letters: JoiningLetters) -> Result<bool, SinkError> {
+        Ok(false)
     }
 }
 

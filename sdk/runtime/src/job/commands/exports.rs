@@ -17,7 +17,7 @@ const MAX_INPUT_BYTES: u64 = 512 << 20;
 #[derive(Clone)]
 pub(super) struct Exported {
     pub(super) letter: DeadLetter,
-    /// The column `job`, unless it is missing, empty or not text.
+    /// The column `job`. If that is missing, empty or not text, the job that the letter's reason names.
     pub(super) job: Option<String>,
 }
 
@@ -32,7 +32,9 @@ impl Exported {
             Ok(Column { job: Value::String(name) }) if !name.trim().is_empty() => Some(name.trim().to_owned()),
             _ => None,
         };
-        Ok(Self { letter: serde_json::from_slice(line)?, job })
+        let letter: DeadLetter = serde_json::from_slice(line)?;
+        let job = job.or_else(|| Some(letter.stored_details()?.stored_job?.to_string()));
+        Ok(Self { letter, job })
     }
 
     pub(super) fn commit(&self) -> Option<TxnId> {

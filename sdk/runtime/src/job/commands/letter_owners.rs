@@ -1,7 +1,7 @@
 //! Separates a job's dead letters from those of other jobs in the same table. No I/O.
 //!
-//! A letter's field `job` decides. Without it, the client of the letter's commit does, as long as the destination lists
-//! that commit. Any other letter counts as the job's own.
+//! The job that a letter names decides. Without one, the client of the letter's commit does, as long as the destination
+//! lists that commit. Any other letter counts as the job's own.
 
 use std::collections::BTreeMap;
 

@@ -160,6 +160,7 @@ impl JobConfig {
             siblings: self.siblings.clone(),
             replay_buffer_bytes: self.replay_buffer_bytes,
             write_time: self.write_time(),
+            max_write_records: self.sink_write_time.map(|_| self.write_records()),
             is_per_input: self.is_per_input,
             is_bounded: source.is_bounded,
             splits_records: source.splits_records,

@@ -13,6 +13,8 @@ pub(in crate::job) struct RejectsConfig {
     pub(in crate::job) siblings: Siblings,
     pub(in crate::job) replay_buffer_bytes: usize,
     pub(in crate::job) write_time: Option<Duration>,
+    /// Set if the sink runs the program's statements, which may rely on the size of a batch.
+    pub(in crate::job) max_write_records: Option<usize>,
     pub(in crate::job) is_per_input: bool,
     /// From the source's capabilities.
     pub(in crate::job) is_bounded: bool,

@@ -7,7 +7,7 @@ mod conflicts;
 mod copying;
 mod keyed;
 mod small;
-mod statements;
+pub(super) mod statements;
 mod suspects;
 mod trial;
 

@@ -16,9 +16,9 @@ struct Audited<'a> {
 }
 
 #[derive(Default)]
-pub(super) struct Statements<'a> {
+pub(in crate::sink) struct Statements<'a> {
     /// Each with its rows.
-    pub(super) list: Vec<(&'a str, Bytes)>,
+    pub(in crate::sink) list: Vec<(&'a str, Bytes)>,
     /// The number of those that change rows.
     pub(super) changes: usize,
     /// The target of each statement.
@@ -37,7 +37,7 @@ pub(super) fn audit<'a>(target: &'a Target, settings: &Settings) -> Option<&'a A
 
 impl<'a> Statements<'a> {
     /// Returns `false` if the target takes rows only by COPY.
-    pub(super) fn add(&mut self, target: &'a Target, rows: Bytes, settings: &Settings) -> bool {
+    pub(in crate::sink) fn add(&mut self, target: &'a Target, rows: Bytes, settings: &Settings) -> bool {
         match (&target.keyed, &target.insert) {
             (Some(keyed), _) => {
                 if let Some(guard) = &keyed.guard {
@@ -91,7 +91,7 @@ impl<'a> Statements<'a> {
     }
 
     /// Fails if the row counts of the statements show that a row or one of its values was not stored.
-    pub(super) fn check_counts(&self, counts: &[u64], settings: &Settings) -> Result<(), Fault> {
+    pub(in crate::sink) fn check_counts(&self, counts: &[u64], settings: &Settings) -> Result<(), Fault> {
         let count = |index: usize| counts.get(index).copied().unwrap_or(0);
         let unmatched = self.unmatched.iter().find(|index| count(**index) > 0);
         if let Some(target) = unmatched.and_then(|index| self.target(*index)) {

@@ -5,9 +5,8 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     ops::Range,
+    time::Duration,
 };
-
-use tokio::time::Instant;
 
 use super::{Failure, Interrupt, Search, stride::Stride};
 use crate::{
@@ -90,14 +89,17 @@ impl<C: Checkpoints> Search<'_, C> {
         let mut queue = VecDeque::from(queue.to_vec());
         let mut stride = Stride::new();
         let mut postponed = Vec::new();
-        let mut batches = 1;
-        let began = Instant::now();
+        let mut max_records = self.checkpoints.sink().batch_records();
+        let large_chunk =
+            self.rejects.config.max_write_records.unwrap_or(max_records.saturating_mul(BATCHES_PER_LARGE_CHUNK));
+        let written_before = self.checkpoints.sink().time_writing();
         while let Some(&next) = queue.front() {
             self.report_progress();
             if queue.back().is_some_and(|last| last + 1 == self.piece.inputs.end) {
-                self.check_duration(began, next)?;
+                let writing = self.checkpoints.sink().time_writing().saturating_sub(written_before);
+                self.check_duration(writing, next)?;
             }
-            let chunk = self.next_chunk(&queue, stride.limit(), batches);
+            let chunk = self.next_chunk(&queue, stride.limit(), max_records);
             let (error, suspect) = match self.try_chunk(&chunk).await? {
                 Tried::Declined { error, suspect } => (error, suspect),
                 Tried::Staged(rejected) => {
@@ -107,7 +109,7 @@ impl<C: Checkpoints> Search<'_, C> {
                     rejected.iter().rev().for_each(|(input, _)| queue.push_front(*input));
                     for (input, error) in rejected {
                         self.reject(input, error).await?;
-                        batches = BATCHES_PER_LARGE_CHUNK;
+                        max_records = large_chunk;
                     }
                     continue;
                 }
@@ -139,8 +141,8 @@ impl<C: Checkpoints> Search<'_, C> {
     }
 
     /// Rejections slow a checkpoint that was sized without them. It is then shortened once, to release its locks.
-    fn check_duration(&self, began: Instant, next: usize) -> Result<(), Interrupt> {
-        let is_overdue = self.rejects.config.write_time.is_some_and(|time| began.elapsed() > time * OVERDUE_FACTOR);
+    fn check_duration(&self, writing: Duration, next: usize) -> Result<(), Interrupt> {
+        let is_overdue = self.rejects.config.write_time.is_some_and(|time| writing > time * OVERDUE_FACTOR);
         let has_failed = self.piece.inputs_sent_since_failure.is_some();
         if !is_overdue || has_failed || self.piece.error_after_commit.is_some() || !self.can_shorten() {
             return Ok(());
@@ -163,9 +165,8 @@ impl<C: Checkpoints> Search<'_, C> {
         Ok(())
     }
 
-    /// As many inputs as fill this many batches of the sink, and at least one.
-    fn next_chunk(&mut self, queue: &VecDeque<usize>, limit: usize, batches: usize) -> Vec<usize> {
-        let max_records = self.checkpoints.sink().batch_records().saturating_mul(batches);
+    /// Up to `limit` inputs that have up to this many outputs, and at least one.
+    fn next_chunk(&self, queue: &VecDeque<usize>, limit: usize, max_records: usize) -> Vec<usize> {
         let mut records = 0;
         let fits = |input: &&usize| {
             records += self.groups.get(**input).map_or(0, |group| group.count);

@@ -2,9 +2,13 @@
 //!
 //! Unlike a [`Composite`] of the two, this never copies an output record, and a transaction without dead letters is
 //! exactly the output sink's own. The dead-letter sink is the only member of a `Composite`, which erases its type.
+//!
+//! In a direct commit, letters *join* the output's own transaction if both sinks have one database. The handle is then
+//! that of a transaction without letters, and recovery has nothing to finish.
 
 mod committer;
 mod handle;
+mod order;
 mod writer;
 
 use std::sync::Arc;

@@ -3,18 +3,24 @@
 //! A batch is split, its outputs are written, and then its letters. It is joined again afterwards, because the driver
 //! may send it again after a rejection. Record indexes in errors are converted to indexes in the whole batch.
 
-use std::any::Any;
+use std::{any::Any, mem, time::Duration};
 
 use async_trait::async_trait;
 use ratified_protocol::{ClientName, Escaped};
 use thiserror::Error;
+use tokio::time::Instant;
 
-use super::{JobSinks, handle::JobHandle};
+use super::{
+    JobSinks,
+    handle::JobHandle,
+    order::{InputOrder, to_batch_indexes},
+};
 use crate::{
     connector::{
-        SinkWriter, TxnContext, WriterCapabilities, WriterHooks, WriterRecordHooks as _,
+        SinkWriter, TwoPhaseSink as _, TxnContext, WriterCapabilities, WriterHooks, WriterRecordHooks as _,
         composite::CompositeWriter,
         erased::{Batch, DynWriter, Handle, Rejected},
+        hooks::JoiningLetters,
         letter::{DeadLetter, DeadLetterExt as _},
     },
     error::{Certainty, ErrorScope, SinkError},
@@ -83,9 +89,9 @@ fn shorten_to_fit(writer: &mut LetterWriter, letter: &DeadLetter, txn: &TxnConte
 }
 
 fn with_batch_index(batch: &Parts, error: SinkError) -> SinkError {
-    let Some(index) = error.record_index() else { return error };
-    let step_over = |index: usize, letter: &usize| if *letter <= index { index.saturating_add(1) } else { index };
-    error.at_record(batch.indexes.iter().fold(index, step_over))
+    let Some(mut index) = error.record_index() else { return error };
+    to_batch_indexes([&mut index].into_iter(), &batch.indexes);
+    error.at_record(index)
 }
 
 /// As in `try_write`: `Ok(Err(_))` rejects the batch and leaves the transaction usable. `Err(_)` ends the transaction.
@@ -103,19 +109,26 @@ pub(super) struct Writer {
     job: Option<ClientName>,
     items: ItemType, // The functions that split and join a batch of this job's record type.
     batch: Parts,    // The split batch. Its `indexes` are the places of the letters in the whole batch.
-    /// Set if the output sink commits directly, in a transaction that stays open. Letters then wait for `pre_commit`,
-    /// because their sink may need a connection that the open transaction blocks, as in a paused pooler. The PostgreSQL
-    /// sink detects that deadlock and rolls back, but only after its own `pre_commit`.
-    held: Option<HeldLetters>,
-    /// The open transaction has dead letters, held or written.
-    has_letters: bool,
-    is_output_flushed: bool,
+    /// The output sink commits directly, in a transaction that stays open. Letters then wait for `pre_commit`, where
+    /// they may join it. Their own sink may need a connection that the open transaction blocks, as in a paused pooler.
+    /// The PostgreSQL sink detects that deadlock and rolls back, but only after its own `pre_commit`.
+    is_direct: bool,
+    /// Letters name their job, because their sink does not list a commit in which they join the output.
+    stores_job: bool,
+    open: OpenTxn,
 }
 
 #[derive(Default)]
-struct HeldLetters {
-    letters: Vec<DeadLetter>,
-    bytes: usize,
+struct OpenTxn {
+    order: InputOrder<DeadLetter>,
+    /// The letters that wait for `pre_commit`.
+    held: Vec<DeadLetter>,
+    held_bytes: usize,
+    /// The dead-letter sink has staged a part of the transaction.
+    has_staged_letters: bool,
+    /// The time that the transaction's writes have spent in the dead-letter sink.
+    letter_time: Duration,
+    is_output_flushed: bool,
 }
 
 async fn write_letters(
@@ -139,14 +152,14 @@ impl Writer {
             job: sinks.job.clone(),
             items: sinks.items,
             batch: Parts::default(),
-            held: None,
-            has_letters: false,
-            is_output_flushed: false,
+            is_direct: false,
+            stores_job: sinks.letters.as_ref().is_some_and(|sink| sink.capabilities().services.tells_jobs_apart()),
+            open: OpenTxn::default(),
         }
     }
 
     pub(super) fn for_direct_commits(self) -> Box<dyn DynWriter> {
-        Box::new(Self { held: Some(HeldLetters::default()), ..self })
+        Box::new(Self { is_direct: true, ..self })
     }
 
     /// Leaves `items` as they were, or empty if the output sink consumed its records.
@@ -173,56 +186,79 @@ impl Writer {
         {
             return Ok(Err(unreadable(letter).at_record(*index)));
         }
-        match self.stage_outputs(txn, &mut handle.output, call).await {
-            Ok(Ok(())) => self.stage_letters(txn, handle).await.map(Ok),
+        let mut left_out = Vec::new();
+        let staged = match call {
+            _ if self.batch.outputs.is_empty() && !self.batch.letters.is_empty() => Ok(Ok(())),
+            Call::Write => self.output.write_borrowed(txn, &mut handle.output, &mut self.batch.outputs).await.map(Ok),
+            Call::Try(mut rejected) => {
+                let outputs = &mut self.batch.outputs;
+                let tried = self.output.try_write(txn, &mut handle.output, outputs, rejected.as_deref_mut()).await;
+                if let Some(rejected) = rejected {
+                    to_batch_indexes(rejected.iter_mut().map(|(index, _)| index), &self.batch.indexes);
+                    left_out.extend(rejected.iter().map(|(index, _)| *index));
+                }
+                tried
+            }
+        };
+        match staged {
+            Ok(Ok(())) => self.stage_letters(txn, handle, &left_out).await.map(Ok),
             Ok(Err(rejection)) => Ok(Err(with_batch_index(&self.batch, rejection))),
             Err(error) => Err(with_batch_index(&self.batch, error)),
         }
     }
 
-    async fn stage_outputs(&mut self, txn: &TxnContext, handle: &mut Handle, call: Call<'_>) -> Tried {
-        let letters = self.batch.indexes.len();
-        if self.batch.outputs.is_empty() && letters > 0 {
-            return Ok(Ok(()));
+    /// `left_out` has the batch's records that the output sink has rejected, whose letters are yet to come.
+    async fn stage_letters(
+        &mut self,
+        txn: &TxnContext,
+        handle: &mut JobHandle,
+        left_out: &[usize],
+    ) -> Result<(), SinkError> {
+        let Some(writer) = &mut self.letters else { return Ok(()) };
+        let Parts { letters, indexes, .. } = &mut self.batch;
+        let stored = letters.iter_mut().map(|letter| {
+            letter.details.job.clone_from(&self.job);
+            letter.details.stored_job = self.job.clone().filter(|_| self.stores_job);
+            shorten_to_fit(writer, letter, txn)
+        });
+        self.open.order.add(indexes.iter().copied().zip(stored), left_out);
+        let mut ready = self.open.order.take_ready();
+        if self.is_direct {
+            let size = |letter: &DeadLetter| size_of::<DeadLetter>() + letter.content.len() + letter.reason.len();
+            self.open.held_bytes += ready.iter().map(size).sum::<usize>();
+            self.open.held.append(&mut ready);
         }
-        let Call::Try(rejected) = call else {
-            return self.output.write_borrowed(txn, handle, &mut self.batch.outputs).await.map(Ok);
-        };
-        // A record that the sink leaves out becomes a letter in a later call. In [output, letter], that would put the
-        // two letters out of input order. So the sink gets the list only if all letters precede all outputs.
-        let are_letters_first = self.batch.indexes.last().is_none_or(|last| last + 1 == letters);
-        let mut rejected = rejected.filter(|_| are_letters_first);
-        let tried = self.output.try_write(txn, handle, &mut self.batch.outputs, rejected.as_deref_mut()).await;
-        rejected.into_iter().flatten().for_each(|(index, _)| *index += letters);
-        tried
+        let Some(&first_index) = indexes.first().filter(|_| !ready.is_empty()) else { return Ok(()) };
+        self.open.has_staged_letters = true;
+        let started = Instant::now();
+        let written = write_letters(writer, &letter_context(txn), handle, &mut ready).await;
+        self.open.letter_time += started.elapsed();
+        // The error's own index counts letters, so it is replaced with the batch index of the first letter.
+        written.map_err(|error| error.at_record(first_index))
     }
 
-    async fn stage_letters(&mut self, txn: &TxnContext, handle: &mut JobHandle) -> Result<(), SinkError> {
-        let batch = &mut self.batch;
-        let (Some(writer), Some(&first_index)) = (&mut self.letters, batch.indexes.first()) else { return Ok(()) };
-        let txn = &letter_context(txn);
-        self.has_letters = true;
-        for letter in &mut batch.letters {
-            letter.details.job.clone_from(&self.job);
-        }
-        let mut stored: Vec<_> = batch.letters.iter().map(|letter| shorten_to_fit(writer, letter, txn)).collect();
-        if let Some(held) = &mut self.held {
-            let size = |letter: &DeadLetter| size_of::<DeadLetter>() + letter.content.len() + letter.reason.len();
-            held.bytes += stored.iter().map(size).sum::<usize>();
-            held.letters.append(&mut stored);
+    /// Adds the letters that are not staged yet to the output's flushed transaction, or else stages them in their sink.
+    async fn write_held_letters(&mut self, txn: &TxnContext, handle: &mut JobHandle) -> Result<(), SinkError> {
+        let mut letters = mem::take(&mut self.open.held);
+        letters.append(&mut self.open.order.take_all());
+        let Some(writer) = self.letters.as_mut().filter(|_| !letters.is_empty()) else { return Ok(()) };
+        // The flag makes the dead-letter sink omit a read that could wait for the output's open transaction.
+        let beside = TxnContext { is_beside_decider: self.is_direct, ..letter_context(txn) };
+        if self.is_direct
+            && let Some(offered) = writer.offer_letters(&beside, letters.clone()).await.map_err(as_sink_failure)?
+            && self.output.add_letters(txn, offered).await.map_err(as_sink_failure)?
+        {
             return Ok(());
         }
-        // The error's own index counts letters, so it is replaced with the batch index of the first letter.
-        write_letters(writer, txn, handle, &mut stored).await.map_err(|error| error.at_record(first_index))
+        self.open.has_staged_letters = true;
+        write_letters(writer, &beside, handle, &mut letters).await
     }
 }
 
 #[async_trait]
 impl DynWriter for Writer {
     async fn begin(&mut self, txn: &TxnContext) -> Result<Handle, SinkError> {
-        self.has_letters = false;
-        self.is_output_flushed = false;
-        self.held = self.held.as_ref().map(|_| HeldLetters::default());
+        self.open = OpenTxn::default();
         Ok(Handle::new(JobHandle { output: self.output.begin(txn).await?, letters: None }))
     }
 
@@ -280,34 +316,33 @@ impl DynWriter for Writer {
     }
 
     fn has_other_parts(&self) -> bool {
-        self.has_letters
+        self.open.has_staged_letters
     }
 
     fn is_full(&self) -> bool {
-        let has_many_letters = match &self.held {
-            Some(held) => held.bytes >= MAX_HELD_BYTES,
-            None => self.has_letters && self.letters.as_ref().is_some_and(WriterHooks::is_full),
-        };
-        self.output.is_full() || has_many_letters
+        let is_letter_sink_full =
+            self.open.has_staged_letters && self.letters.as_ref().is_some_and(WriterHooks::is_full);
+        self.output.is_full() || self.open.held_bytes >= MAX_HELD_BYTES || is_letter_sink_full
     }
 
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut Handle) -> Result<(), SinkError> {
         let handle: &mut JobHandle = handle.typed_mut();
         // A retry after a failure of the dead-letter sink must not flush the output twice.
-        if !self.is_output_flushed {
+        if !self.open.is_output_flushed {
             self.output.pre_commit(txn, &mut handle.output).await?;
-            self.is_output_flushed = true;
+            self.open.is_output_flushed = true;
         }
-        let Some(writer) = &mut self.letters else { return Ok(()) };
-        let txn = &letter_context(txn);
-        let mut held = self.held.as_mut().map(std::mem::take).unwrap_or_default();
-        if !held.letters.is_empty() {
-            // The flag makes the dead-letter sink omit a read that could wait for the output's open transaction.
-            let beside = TxnContext { is_beside_decider: true, ..txn.clone() };
-            write_letters(writer, &beside, handle, &mut held.letters).await.map_err(as_unrepeatable)?;
-        }
-        let Some(part) = &mut handle.letters else { return Ok(()) };
-        writer.pre_commit(txn, part).await.map_err(as_sink_failure)
+        self.write_held_letters(txn, handle).await.map_err(as_unrepeatable)?;
+        let Some((writer, part)) = self.letters.as_mut().zip(handle.letters.as_mut()) else { return Ok(()) };
+        writer.pre_commit(&letter_context(txn), part).await.map_err(as_sink_failure)
+    }
+
+    async fn offer_letters(&mut self, _: &TxnContext, _: Batch) -> Result<Option<JoiningLetters>, SinkError> {
+        Ok(None)
+    }
+
+    async fn add_letters(&mut self, _: &TxnContext, _: JoiningLetters) -> Result<bool, SinkError> {
+        Ok(false)
     }
 
     async fn decide(&mut self, txn: &TxnContext, handle: &Handle) -> Result<(), SinkError> {
@@ -316,5 +351,9 @@ impl DynWriter for Writer {
 
     fn staged_bytes(&self) -> u64 {
         self.output.staged_bytes() + self.letters.as_ref().map_or(0, WriterHooks::staged_bytes)
+    }
+
+    fn time_waited(&self) -> Duration {
+        self.output.time_waited() + self.open.letter_time
     }
 }
