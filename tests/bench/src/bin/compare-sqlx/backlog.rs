@@ -5,17 +5,33 @@ use std::{cell::Cell, time::Duration};
 use anyhow::Result;
 use ratified_compare::{Options, Ratio, Report, Sample, interleave, measure, median};
 
-use crate::{Counts, database::Database, input::Input};
+use crate::{
+    Counts,
+    database::Database,
+    input::{Defects, Input},
+};
 
 const MAX_MIB: f64 = 64.0;
 /// The round trip to a server in another region.
 const DISTANT: Duration = Duration::from_millis(20);
+/// The round trip to a server in the same region.
+const NEARBY: Duration = Duration::from_millis(1);
+
+/// The modes of `sqlx_load` that are compared, and their input.
+#[derive(Clone, Copy)]
+struct Contest {
+    job: &'static str,
+    by_hand: &'static str,
+    defects: Defects,
+}
+
+const CLEAN: Contest = Contest { job: "job", by_hand: "loop", defects: Defects { malformed: 0, overdrafts: 0 } };
 
 /// The loop gets the mean sizes of the job's commits and batches in the same round.
 pub(crate) fn throughput(database: &Database, handler: &str, options: &Options, report: &mut Report) -> Result<()> {
     let name = format!("{}, {handler}", database.name);
     let load = |input: &Input, mode: &[&str]| database.load(input, &[&[handler], mode].concat());
-    let [job, by_hand] = compare(&name, options, load)?;
+    let [job, by_hand] = compare(&name, options, CLEAN, load)?;
     let target = if handler == "batch" { 1.0 } else { 0.97 };
     report.ratio(&format!("{name}, speed relative to the loop"), Ratio::of_speeds(&job, &by_hand), target);
     report.at_most(&format!("{name}, peak MiB"), job.peak_mib, MAX_MIB);
@@ -25,29 +41,49 @@ pub(crate) fn throughput(database: &Database, handler: &str, options: &Options, 
 /// Like [`throughput`], over a slow network. Commits that are too small show in the records a second.
 pub(crate) fn distant(database: &Database, handler: &str, options: &Options) -> Result<()> {
     let name = format!("{}, {handler}, {DISTANT:?} per round trip", database.name);
-    let load = |input: &Input, mode: &[&str]| {
-        database.reset();
-        let (_meter, mut command) = database.metered(DISTANT)?;
-        let sample = measure(command.arg(input.file.path()).arg(handler).args(mode))?;
-        database.check(&input.expected).map(|()| sample)
-    };
-    let [job, by_hand] = compare(&name, options, load)?;
+    let load = |input: &Input, mode: &[&str]| load_over(DISTANT, database, input, handler, mode);
+    let [job, by_hand] = compare(&name, options, CLEAN, load)?;
     println!("{name}, speed relative to the loop: {}", Ratio::of_speeds(&job, &by_hand));
     Ok(())
 }
 
-fn compare(name: &str, options: &Options, load: impl Fn(&Input, &[&str]) -> Result<Sample>) -> Result<[Sample; 2]> {
-    let input = Input::for_a_round(options, |input| load(input, &["job"]))?;
+/// Input with bad records, beside a loop that writes dead letters too.
+pub(crate) fn letters(database: &Database, handler: &str, options: &Options, report: &mut Report) -> Result<()> {
+    let load = |input: &Input, mode: &[&str]| load_over(NEARBY, database, input, handler, mode);
+    let cases: &[_] = if handler == "batch" { &[("job", 0, 1.1), ("checked", 1, 1.0)] } else { &[("job", 1, 1.0)] };
+    for &(job, overdrafts, target) in cases {
+        let name = format!("{}, {handler}, 1% malformed and {overdrafts}% rejected", database.name);
+        let contest = Contest { job, by_hand: "checked-loop", defects: Defects { malformed: 1, overdrafts } };
+        let [job, by_hand] = compare(&name, options, contest, load)?;
+        report.ratio(&format!("{name}, speed relative to the loop"), Ratio::of_speeds(&job, &by_hand), target);
+    }
+    Ok(())
+}
+
+fn load_over(round_trip: Duration, database: &Database, input: &Input, handler: &str, mode: &[&str]) -> Result<Sample> {
+    database.reset();
+    let (_meter, mut command) = database.metered(round_trip)?;
+    let sample = measure(command.arg(input.file.path()).arg(handler).args(mode))?;
+    database.check(&input.expected).map(|()| sample)
+}
+
+fn compare(
+    name: &str,
+    options: &Options,
+    contest: Contest,
+    load: impl Fn(&Input, &[&str]) -> Result<Sample>,
+) -> Result<[Sample; 2]> {
+    let input = Input::for_a_round(options, contest.defects, |input| load(input, &[contest.job]))?;
     let counts = Cell::new(Counts::default());
     let mut job = || {
-        let sample = load(&input, &["job"])?;
+        let sample = load(&input, &[contest.job])?;
         counts.set(Counts::of(&sample)?);
         Ok(sample)
     };
     let mut by_hand = || {
         let per_commit = input.records.div_ceil(counts.get().commits).to_string();
         let per_call = input.records.div_ceil(counts.get().calls).to_string();
-        load(&input, &["loop", &per_commit, &per_call])
+        load(&input, &[contest.by_hand, &per_commit, &per_call])
     };
     let samples = interleave(options.rounds, [("job", &mut job), ("loop", &mut by_hand)])?;
     let Counts { commits, calls } = counts.get();
@@ -61,7 +97,7 @@ pub(crate) fn per_input(database: &Database, options: &Options, report: &mut Rep
     const JOB: &[&str] = &["each", "per-input"];
     const LOOP: &[&str] = &["each", "loop", "1", "1"];
     let name = format!("{}, a transaction per input", database.name);
-    let input = Input::for_a_round(options, |input| database.load(input, JOB))?;
+    let input = Input::for_a_round(options, CLEAN.defects, |input| database.load(input, JOB))?;
     let mut job_bytes = Vec::new();
     let mut loop_bytes = Vec::new();
     let mut job = || logged_load(database, &input, JOB, &mut job_bytes);

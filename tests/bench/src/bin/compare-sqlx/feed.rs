@@ -17,7 +17,7 @@ use tokio_tungstenite::tungstenite::{self, WebSocket};
 
 use crate::{
     database::Database,
-    input::Input,
+    input::{Defects, Input},
     latency::{Stream, p99},
 };
 
@@ -60,7 +60,7 @@ fn load(database: &Database, input: &Input, args: &[&str]) -> Result<Sample> {
 
 pub(crate) fn backlog(database: &Database, handler: &str, options: &Options, report: &mut Report) -> Result<()> {
     let name = format!("{}, {handler}, feed", database.name);
-    let input = Input::for_a_round(options, |input| load(database, input, &[handler, "feed-job"]))?;
+    let input = Input::for_a_round(options, Defects::default(), |input| load(database, input, &[handler, "feed-job"]))?;
     let mut job = || load(database, &input, &[handler, "feed-job"]);
     let mut by_hand = || load(database, &input, &[handler, "feed-loop"]);
     let [job, by_hand] = interleave(options.rounds, [("job", &mut job), ("loop", &mut by_hand)])?;
@@ -68,7 +68,7 @@ pub(crate) fn backlog(database: &Database, handler: &str, options: &Options, rep
     report.ratio(&format!("{name}, speed relative to the loop"), Ratio::of_speeds(&job, &by_hand), target);
     report.at_most(&format!("{name}, peak MiB"), job.peak_mib, 64.0);
     if handler == "batch" {
-        let smaller = load(database, &Input::write(input.records / 10, 0)?, &[handler, "feed-job"])?;
+        let smaller = load(database, &Input::write(input.records / 10, Defects::default())?, &[handler, "feed-job"])?;
         println!("{name}, peak MiB at a tenth of the backlog: {:.0}", smaller.peak_mib);
     }
     Ok(())

@@ -34,6 +34,13 @@ impl Expected {
     }
 }
 
+/// The percentages of bad records.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Defects {
+    pub(crate) malformed: u64,
+    pub(crate) overdrafts: u64,
+}
+
 pub(crate) struct Input {
     pub(crate) file: NamedTempFile,
     pub(crate) records: u64,
@@ -42,30 +49,39 @@ pub(crate) struct Input {
 
 impl Input {
     /// An input that `run` takes about [`ROUND_SECONDS`] for. `--rows` sets the size instead.
-    pub(crate) fn for_a_round(options: &Options, run: impl Fn(&Self) -> Result<Sample>) -> Result<Self> {
+    pub(crate) fn for_a_round(
+        options: &Options,
+        defects: Defects,
+        run: impl Fn(&Self) -> Result<Sample>,
+    ) -> Result<Self> {
         if let Some(records) = options.rows {
-            return Self::write(records, 0);
+            return Self::write(records, defects);
         }
         let mut records = 2_000;
         loop {
-            let seconds = run(&Self::write(records, 0)?)?.seconds;
+            let seconds = run(&Self::write(records, defects)?)?.seconds;
             let records_in = |wanted: f64| (records as f64 * wanted / seconds) as u64;
             if seconds >= TRIAL_SECONDS {
-                return Self::write(records_in(ROUND_SECONDS), 0);
+                return Self::write(records_in(ROUND_SECONDS), defects);
             }
             records = records_in(1.5 * TRIAL_SECONDS);
         }
     }
 
-    pub(crate) fn write(records: u64, rejected_percent: u64) -> Result<Self> {
+    pub(crate) fn write(records: u64, defects: Defects) -> Result<Self> {
         let file = NamedTempFile::with_suffix(".jsonl")?;
         let mut writer = BufWriter::new(file.reopen()?);
         let mut expected = Expected::default();
         for id in 0..records {
+            if random(id, "malformed") % 100 < defects.malformed {
+                expected.rejected += 1;
+                writer.write_all(line(id, 0, 0).replace("\"cents\":0", "\"cents\":\"none\"").as_bytes())?;
+                continue;
+            }
             let is_busy = random(id, "busy").is_multiple_of(100);
             let account = if is_busy { BUSY_ACCOUNT } else { random(id, "account") % ACCOUNTS };
             let mut cents = i64::try_from(random(id, "cents") % 50_000 + 1)?;
-            if random(id, "rejected") % 100 < rejected_percent {
+            if random(id, "rejected") % 100 < defects.overdrafts {
                 cents = OVERDRAFT;
                 expected.rejected += 1;
             } else {

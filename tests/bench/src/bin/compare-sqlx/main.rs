@@ -17,13 +17,13 @@ use ratified_compare::{Options, Report, Sample, measure};
 
 use self::{
     database::Database,
-    input::{BUSY_ACCOUNT, Input},
+    input::{BUSY_ACCOUNT, Defects, Input},
 };
 
 /// The first two use sqlx 0.9, and the others PostgreSQL.
 const DRIVERS: [&str; 5] = ["postgres", "mariadb", "sqlx08", "deadpool", "tokio-postgres"];
-const PARTS: [&str; 8] =
-    ["throughput", "feed", "commits", "per-input", "distant", "latency", "rejections", "contention"];
+const PARTS: [&str; 9] =
+    ["throughput", "feed", "commits", "per-input", "distant", "letters", "latency", "rejections", "contention"];
 const HANDLERS: [&str; 2] = ["each", "batch"];
 /// The pause between two updates of the other session.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(20);
@@ -44,6 +44,9 @@ fn main() -> Result<()> {
             }
             if parts.contains(&"distant") && handler == "batch" {
                 backlog::distant(&database, handler, &options)?;
+            }
+            if parts.contains(&"letters") && driver == "postgres" {
+                backlog::letters(&database, handler, &options, &mut report)?;
             }
             if parts.contains(&"rejections") {
                 job.rejections(&mut report)?;
@@ -105,7 +108,7 @@ impl Job<'_> {
     ) -> Result<(Input, Sample)> {
         let mut records = self.options.rows.unwrap_or(5_000);
         loop {
-            let input = Input::write(records, rejected_percent)?;
+            let input = Input::write(records, Defects { overdrafts: rejected_percent, ..Defects::default() })?;
             let sample = run(&input)?;
             if self.options.rows.is_some() || sample.seconds > 0.8 * seconds {
                 let Counts { commits, calls } = Counts::of(&sample)?;

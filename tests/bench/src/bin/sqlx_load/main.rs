@@ -6,12 +6,15 @@
 //! | A JSON Lines file | `job` | A job, which prints its commits and handler calls |
 //! | | `follow` | The same job on a growing file |
 //! | | `per-input` | The same job with a transaction per input |
+//! | | `checked` | The same job, whose batch handler names overdrafts as its rejects |
 //! | | `loop RECORDS_PER_COMMIT RECORDS_PER_CALL` | A hand-written loop |
+//! | | `checked-loop RECORDS_PER_COMMIT RECORDS_PER_CALL` | A loop that writes dead letters. See `letters.rs` |
 //! | A WebSocket | `feed-job` | A job |
 //! | | `feed-prompt` | A job with an interval of 1 ms |
 //! | | `feed-loop` | A hand-written loop that commits the messages that are ready |
 
 mod drivers;
+mod letters;
 
 use std::{
     fs::File,
@@ -31,7 +34,10 @@ use ratified::{
 use serde::{Deserialize, Serialize};
 use tokio_tungstenite::connect_async;
 
-use self::drivers::Statements;
+use self::{
+    drivers::Statements,
+    letters::{Sizes, checked_loop, naming_sink},
+};
 
 const USAGE: &str = "run this through compare-sqlx";
 const END_OF_FEED: &str = "the feed has closed";
@@ -55,6 +61,16 @@ async fn main() -> Result<(), BoxError> {
     let args: Vec<_> = args.iter().map(String::as_str).collect();
     match args.as_slice() {
         ["mariadb", url, rest @ ..] => run(&sqlx::MySqlPool::connect(url).await?, rest).await,
+        ["postgres", url, input, handler, "checked-loop", per_commit, per_call] => {
+            let sizes = Sizes { per_commit: per_commit.parse()?, per_call: per_call.parse()? };
+            checked_loop(&sqlx::PgPool::connect(url).await?, input, *handler == "batch", sizes).await
+        }
+        ["postgres", url, input, "batch", "checked"] => {
+            let pool = sqlx::PgPool::connect(url).await?;
+            let summary = job(&pool, JsonLinesSource::new(input), naming_sink(&pool)).run().await?;
+            println!("{} {}", summary.commits, HANDLER_CALLS.load(Relaxed));
+            Ok(())
+        }
         ["postgres", url, rest @ ..] => run(&sqlx::PgPool::connect(url).await?, rest).await,
         ["sqlx08", url, rest @ ..] => run(&sqlx08::PgPool::connect(url).await?, rest).await,
         ["deadpool", url, rest @ ..] => {

@@ -1,0 +1,96 @@
+//! A handler and a hand-written loop for input with bad records, on sqlx 0.9 and PostgreSQL.
+//!
+//! Batches find overdrafts in the program. A single payment leaves them to the table's CHECK, inside a savepoint. The
+//! loop inserts the letters of a transaction with one statement.
+
+use std::{
+    fs::File,
+    io::{BufRead as _, BufReader},
+    slice,
+    sync::atomic::Ordering::Relaxed,
+};
+
+use ratified::prelude::*;
+use sqlx::{Acquire as _, PgConnection, PgPool};
+
+use crate::{HANDLER_CALLS, Payment, drivers::Statements as _};
+
+const OVERDRAFT: &str = "the payment is an overdraft";
+
+#[derive(Clone, Copy)]
+pub(crate) struct Sizes {
+    pub(crate) per_commit: usize,
+    pub(crate) per_call: usize,
+}
+
+pub(crate) fn naming_sink(pool: &PgPool) -> SqlSink<PgPool, Payment> {
+    SqlSink::batch_with_rejects(pool, "balances", |db, payments: &[Payment], rejects| {
+        HANDLER_CALLS.fetch_add(1, Relaxed);
+        Box::pin(async move {
+            let mut valid = Vec::new();
+            for (index, payment) in payments.iter().enumerate() {
+                if payment.cents < 0 { rejects.add(index, OVERDRAFT) } else { valid.push(payment.clone()) }
+            }
+            PgPool::add(db, &valid).await
+        })
+    })
+}
+
+#[derive(Default)]
+struct Letters {
+    offsets: Vec<i64>,
+    contents: Vec<String>,
+    reasons: Vec<String>,
+}
+
+impl Letters {
+    fn add(&mut self, offset: i64, line: String, reason: impl ToString) {
+        self.offsets.push(offset);
+        self.contents.push(line);
+        self.reasons.push(reason.to_string());
+    }
+
+    async fn insert(self, db: &mut PgConnection) -> Result<(), BoxError> {
+        if !self.offsets.is_empty() {
+            let insert = sqlx::query("INSERT INTO rejects SELECT * FROM unnest($1::int8[]::text[], $2, $3)");
+            insert.bind(self.offsets).bind(self.contents).bind(self.reasons).execute(db).await?;
+        }
+        Ok(())
+    }
+}
+
+pub(crate) async fn checked_loop(pool: &PgPool, file: &str, is_batch: bool, sizes: Sizes) -> Result<(), BoxError> {
+    let mut lines = BufReader::new(File::open(file)?).lines().peekable();
+    let mut offset = 0;
+    while lines.peek().is_some() {
+        let mut transaction = pool.begin().await?;
+        let mut letters = Letters::default();
+        let mut batch = Vec::new();
+        for line in lines.by_ref().take(sizes.per_commit) {
+            let line = line?;
+            offset += i64::try_from(line.len())? + 1;
+            match serde_json::from_str::<Payment>(&line) {
+                Err(error) => letters.add(offset, line, error),
+                Ok(payment) if is_batch && payment.cents < 0 => letters.add(offset, line, OVERDRAFT),
+                Ok(payment) if is_batch => batch.push(payment),
+                Ok(payment) => {
+                    let mut savepoint = transaction.begin().await?;
+                    match PgPool::add(&mut savepoint, slice::from_ref(&payment)).await {
+                        Ok(()) => savepoint.commit().await?,
+                        Err(error) => savepoint.rollback().await.map(|()| letters.add(offset, line, error))?,
+                    }
+                }
+            }
+            if batch.len() == sizes.per_call {
+                PgPool::add(&mut transaction, &std::mem::take(&mut batch)).await?;
+            }
+        }
+        if !batch.is_empty() {
+            PgPool::add(&mut transaction, &batch).await?;
+        }
+        letters.insert(&mut transaction).await?;
+        sqlx::query("UPDATE offsets SET bytes = $1").bind(offset).execute(&mut *transaction).await?;
+        transaction.commit().await?;
+    }
+    Ok(())
+}
