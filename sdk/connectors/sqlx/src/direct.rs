@@ -279,7 +279,7 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
         }
         self.flush(&mut transaction).await?;
         if let Some((letters, open)) = letters.zip(transaction.open.as_mut()) {
-            letters.write(open, marker).await?;
+            letters.write(open).await?;
         }
         let change = self.control.change(&transaction.name, marker.previous, marker.value).await?;
         let result = match transaction.open {

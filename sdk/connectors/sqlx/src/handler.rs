@@ -161,17 +161,24 @@ fn may_be_too_large(failure: &Failure, records: usize) -> bool {
 }
 
 /// Lists the rejects of a slice of `count` records that begins at `start`. Without a list, the first one is a failure.
-fn list_rejects(rejects: &Rejects, start: usize, count: usize, left_out: Option<&mut LeftOut>) -> Result<(), Failure> {
+/// So is a reason that shows a fault of the transaction, such as a deadlock.
+fn list_rejects<D: Driver>(
+    rejects: &Rejects,
+    start: usize,
+    count: usize,
+    mut left_out: Option<&mut LeftOut>,
+) -> Result<(), Failure> {
     rejects.check(count)?;
-    let mut named = rejects.iter().map(|(index, reason)| (start + index, reason));
-    if let Some(left_out) = left_out {
-        left_out.extend(named.map(|(index, reason)| (index, SinkError::invalid_record(reason))));
-        return Ok(());
+    for (index, reason) in rejects.iter() {
+        let failure = Failure::of::<D>(reason.clone());
+        match &mut left_out {
+            Some(left_out) if failure.kind == Kind::Record && !failure.may_hide_conflict() => {
+                left_out.push((start + index, SinkError::invalid_record(failure.cause)));
+            }
+            _ => return Err(of_record(failure, start + index)),
+        }
     }
-    match named.next() {
-        Some((index, reason)) => Err(of_record(Failure::new(Kind::Record, reason), index)),
-        None => Ok(()),
-    }
+    Ok(())
 }
 
 async fn in_slices<D: Driver, R: Sync>(
@@ -195,7 +202,7 @@ async fn in_slices<D: Driver, R: Sync>(
             Ok(()) => {
                 sizes.succeeded(slice.len());
                 // A rollback follows a failure.
-                list_rejects(&rejects, start, slice.len(), left_out.as_deref_mut())
+                list_rejects::<D>(&rejects, start, slice.len(), left_out.as_deref_mut())
                     .inspect_err(|_| caller.invalidation.mark_stale())?;
                 remaining = rest;
             }

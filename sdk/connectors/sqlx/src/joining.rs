@@ -6,12 +6,20 @@
 use std::{any::Any, time::Duration};
 
 use async_trait::async_trait;
-use ratified_runtime::{SinkError, direct::Marker, job::DeadLetter};
+use ratified_runtime::{SinkError, job::DeadLetter};
 
 use crate::{
-    Driver, SqlSink, failure::without_record, handler::Handler, invalidation::Invalidation,
-    pool_use::WRITES_THROUGH_POOL, transaction::Open,
+    Driver, SqlSink,
+    driver::is_postgres,
+    failure::without_record,
+    handler::{Function, Handler},
+    invalidation::Invalidation,
+    pool_use::WRITES_THROUGH_POOL,
+    transaction::Open,
 };
+
+/// More calls of a handler would hold the output's locks for too long.
+const MAX_CALLS: usize = 500;
 
 pub(crate) struct Joining<D: Driver> {
     pub(crate) pool: D,
@@ -19,7 +27,7 @@ pub(crate) struct Joining<D: Driver> {
 }
 
 enum Letters<D: Driver> {
-    /// Those of `SqlSink::dead_letters`. The last request travels with the commit, so most need no round trip.
+    /// Those of `SqlSink::dead_letters`. A single request can travel with the commit, and need no round trip.
     Requests(Vec<String>),
     /// Those of the program's own handler.
     Calls(Box<dyn Calls<D>>),
@@ -50,7 +58,7 @@ impl<D: Driver, R: Send + Sync + 'static> Calls<D> for HandlerCalls<D, R> {
 }
 
 impl<D: Driver> Joining<D> {
-    /// `None` if the sink has an option that concerns a transaction of its own.
+    /// `None` if the sink has an option that concerns a transaction of its own, or would need too many calls.
     pub(crate) async fn of<R: Send + Sync + 'static>(
         sink: &SqlSink<D, R>,
         letters: Vec<R>,
@@ -62,7 +70,10 @@ impl<D: Driver> Joining<D> {
             let requests = sink.control.letter_table().await?.requests::<D::Dialect>(letters);
             return Ok(Some(Self { pool, letters: Letters::Requests(requests) }));
         }
-        if sink.isolation.is_some() || sink.has_chosen_sharing || !sink.handler.invalidation.callbacks.is_empty() {
+        let has_options =
+            sink.isolation.is_some() || sink.has_chosen_sharing || !sink.handler.invalidation.callbacks.is_empty();
+        let is_slow = matches!(*sink.handler.function, Function::Each(_)) && letters.len() > MAX_CALLS;
+        if has_options || is_slow {
             return Ok(None);
         }
         let Handler { function, pool_use, .. } = &sink.handler;
@@ -73,20 +84,25 @@ impl<D: Driver> Joining<D> {
     }
 
     /// Writes the letters to a transaction whose records are complete. What is left goes with its commit.
-    pub(crate) async fn write(self, open: &mut Open<D>, marker: Marker<'_>) -> Result<(), SinkError> {
+    pub(crate) async fn write(self, open: &mut Open<D>) -> Result<(), SinkError> {
         open.queue_settings_reset();
         match self.letters {
             Letters::Requests(requests) => {
-                for (number, request) in requests.iter().enumerate() {
-                    if number > 0 {
-                        open.send_queued(marker).await?;
-                    }
+                for request in &requests {
                     open.queue(request);
+                    // After any failure, the next attempt flushes first, and so reports the error as the letters' own.
+                    if requests.len() > 1 || open.is_flushed() {
+                        open.send_queued().await?;
+                    }
                 }
                 Ok(())
             }
             Letters::Calls(calls) => {
-                open.send_queued(marker).await?;
+                if is_postgres::<D>() {
+                    // The flush has made them immediate. The next flush checks them again.
+                    open.queue("SET CONSTRAINTS ALL DEFERRED");
+                }
+                open.send_queued().await?;
                 open.guard_again().await?;
                 calls.run(open).await
             }

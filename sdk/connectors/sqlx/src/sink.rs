@@ -345,8 +345,9 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     /// output's.
     ///
     /// If the job's output is a `SqlSink` on the same pool, this handler runs at the end of that sink's transaction
-    /// instead. It keeps a transaction of its own if it has an `isolation`, a `transaction_per_input` or an
-    /// `on_invalidate`.
+    /// instead. It keeps a transaction of its own if it has an `isolation`, an `on_invalidate`, or a choice of
+    /// `transaction_per_input` or `transaction_per_page`. So does a handler of [`each`](Self::each) for more than 500
+    /// letters of one checkpoint.
     pub fn for_dead_letters(self) -> Direct<Self>
     where
         R: Serialize + DeserializeOwned,

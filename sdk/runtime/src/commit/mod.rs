@@ -44,7 +44,7 @@
 //!
 //! | | Coordinator (`coordinator.rs`) | Head records (`heads.rs`) |
 //! |---|---|---|
-//! | Chosen by | `.coordinator(url)`, `.state_dir(path)` or a `SinkBuilder` | `.state_in_destination()` |
+//! | Chosen by | `.coordinator(url)`, `.state_dir(path)` or a `SinkBuilder` | `.state_in_destination()`, which is the default for remote sinks |
 //! | A pending id | `begin` writes it to the pending store, which may be in memory, and then to the coordinator | Only the sink has it: in its staged data, or in the record of a direct commit |
 //! | An outcome | The coordinator's preserver, its table of finished transactions | The newest head record, or the record of a later direct commit |
 //! | After a crash | `open` receives the unfinished transactions | `adopt_last_commit` reads the records and lists the staged data |

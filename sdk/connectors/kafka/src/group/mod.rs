@@ -207,7 +207,7 @@ impl KafkaGroup {
     ///
     /// The lower default keeps a copy within 64 threads. Give the sink and the dead-letter sink clones of one
     /// `Brokers`, so that they share their other clients. With PostgreSQL, each running job needs one connection, and a
-    /// second for a table of dead letters.
+    /// second for dead letters with another `Database`.
     ///
     /// Only partitions with input take turns, and a turn lasts up to 10 seconds. The running jobs share the dead-letter
     /// budget. The lag metric covers only the running jobs; `status` covers all.

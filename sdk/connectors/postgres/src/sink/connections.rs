@@ -121,9 +121,9 @@ impl Connections {
         let letters = letters.downcast::<Joining>().ok().filter(|letters| letters.has_database_of(&self.settings));
         let Some(letters) = letters else { return Ok(false) };
         let Some((conn, watch)) = self.marked.take() else { return Ok(false) };
-        letters.insert(&conn).await?;
+        let is_inserted = letters.insert(&conn).await?;
         self.marked = Some((conn, watch));
-        Ok(true)
+        Ok(is_inserted)
     }
 
     pub(super) async fn decide(&mut self, txn: &TxnContext) -> Result<(), SinkError> {

@@ -37,7 +37,7 @@ use serde::{Deserialize, Serialize};
 /// # When the sink stages
 ///
 /// * The program calls `staging(..)`, or the job has `direct_commit(false)`.
-/// * The sink is used by an engine, for half messages or for dead letters.
+/// * The sink is used by an engine, for half messages, or for dead letters that cannot join the output's transaction.
 /// * An earlier member of its `Composite` commits directly.
 /// * It appends to a table with row security, which needs `Ledger`.
 ///

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::join;
+use futures_util::future::join3;
 use ratified_runtime::SinkError;
 
 use super::{
@@ -61,20 +61,30 @@ impl Joining {
         Arc::ptr_eq(&self.settings.database.sink_pool, &output.database.sink_pool)
     }
 
-    pub(super) async fn insert(self, conn: &Connection) -> Result<(), SinkError> {
+    /// Returns `false`, with nothing inserted, if the table has changed or rejects the statements. Staging the letters
+    /// then reads the table again, uses COPY, and reports any error that remains.
+    pub(super) async fn insert(self, conn: &Connection) -> Result<bool, SinkError> {
         let Self { settings, targets, runs } = self;
         let mut statements = Statements::default();
         for (target, rows) in runs {
             statements.add(targets.get(target)?, Bytes::from(rows), &settings);
         }
+        let session = conn.session();
+        let savepoint = session.run("prepare for dead letters", "SAVEPOINT letters");
         let inserts = Vec::from_iter(statements.list.iter().map(|(sql, rows)| conn.execute_unnamed(sql, rows)));
-        // The definitions are read first, because an insert that does not fit them aborts the transaction.
-        let (fingerprint, counts) = join(Fingerprint::read(conn.session(), &settings), pipeline(inserts)).await;
-        if fingerprint? != targets.fingerprint {
-            // The job repeats the checkpoint with new writers.
-            return Err(SinkError::indeterminate("the table of dead letters has been altered or replaced"));
+        // The rows lock their tables, so the definitions that are read after them are the ones that applied.
+        let (saved, counts, fingerprint) =
+            join3(savepoint, pipeline(inserts), Fingerprint::read(session, &settings)).await;
+        saved?;
+        let is_inserted = match counts.into_iter().collect::<Result<Vec<u64>, _>>() {
+            Ok(counts) => fingerprint? == targets.fingerprint && statements.check_counts(&counts, &settings).is_ok(),
+            // A deadlock or an outage has nothing to do with the table.
+            Err(failure) if failure.certainty().is_some() => return Err(failure.into()),
+            Err(_) => false,
+        };
+        if !is_inserted {
+            session.run("undo dead letters", "ROLLBACK TO letters").await?;
         }
-        let counts = counts.into_iter().collect::<Result<Vec<u64>, _>>()?;
-        statements.check_counts(&counts, &settings).map_err(|fault| fault.error)
+        Ok(is_inserted)
     }
 }

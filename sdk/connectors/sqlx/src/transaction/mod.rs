@@ -256,6 +256,10 @@ impl<D: Driver> Open<D> {
         Ok(())
     }
 
+    pub(crate) fn is_flushed(&self) -> bool {
+        self.stage == Stage::Flushed
+    }
+
     pub(crate) fn queue(&mut self, statement: &str) {
         self.queued.extend([statement, ";"]);
     }
@@ -277,10 +281,12 @@ impl<D: Driver> Open<D> {
     }
 
     /// Sends what would otherwise share the commit's request. The transaction is flushed afterwards.
-    pub(crate) async fn send_queued(&mut self, marker: Marker<'_>) -> Result<(), SinkError> {
+    pub(crate) async fn send_queued(&mut self) -> Result<(), SinkError> {
         let sql = self.take_queued();
-        if !sql.is_empty() {
-            self.execute_commit(&sql, marker).await?;
+        if !sql.is_empty()
+            && let Err(failure) = self.connection.execute(&sql).await
+        {
+            return Err(self.failed_at_commit(failure).await);
         }
         self.stage = Stage::Flushed;
         Ok(())
@@ -295,7 +301,7 @@ impl<D: Driver> Open<D> {
     ) -> Result<(), SinkError> {
         // Attachments take requests of their own, and need the session's role too.
         if !objects.is_empty() {
-            self.send_queued(marker).await?;
+            self.send_queued().await?;
         }
         let mut sql = self.take_queued();
         for object in objects {
@@ -311,7 +317,11 @@ impl<D: Driver> Open<D> {
             // The driver still counts its transaction as open, and needs an empty one to commit. The lease keeps that.
             sql += "; START TRANSACTION";
         }
-        self.execute_commit(&sql, marker).await?;
+        match self.connection.execute(&sql).await {
+            Ok(()) => {}
+            Err(failure) if failure.is_conflict => return Err(marker.conflict()),
+            Err(failure) => return Err(self.failed_at_commit(failure).await),
+        }
         *self.turn = Some(LastCommit { role: self.restore_role });
         if D::TRACKS_TRANSACTIONS {
             self.control.lease.keep(self.connection, self.acquired_at);
@@ -322,15 +332,14 @@ impl<D: Driver> Open<D> {
     }
 
     /// A commit that includes the flush also reports the handler's mistakes.
-    async fn execute_commit(&mut self, sql: &str, marker: Marker<'_>) -> Result<(), SinkError> {
-        let Err(failure) = self.connection.execute(sql).await else { return Ok(()) };
-        if self.stage == Stage::Flushed || failure.is_conflict {
-            return Err(self.control.commit_failed(failure, marker));
+    async fn failed_at_commit(&mut self, failure: Failure) -> SinkError {
+        if self.is_flushed() {
+            return self.control.failed(failure);
         }
         // The handler has ignored an error, or a constraint has become deferrable since the last survey. The retry
         // flushes separately, and so can name the record.
         let is_of_record = matches!(failure.kind, Kind::Record | Kind::Swallowed | Kind::CopyDropped);
         let kind = if is_of_record { Kind::Temporary } else { failure.kind };
-        Err(self.close_with(Failure { kind, ..failure }).await)
+        self.close_with(Failure { kind, ..failure }).await
     }
 }

@@ -139,7 +139,10 @@ async fn serializable_jobs_do_not_abort_each_other<DB: Db>(bank: Bank<DB>) {
 
 async fn the_first_letter_is_finished_under_another_address<DB: Db>(mut bank: Bank<DB>) {
     bank.sql("ALTER TABLE rejects ADD CONSTRAINT closed CHECK (reason = '')");
-    bank.job(one_invalid(), booking(&bank.pool)).run().await.unwrap_err();
+    // On a pool of their own, the letters are spooled.
+    let letters = SqlSink::dead_letters(&Pool::<DB>::new(&bank.url()), "rejects");
+    let job = Job::named("payments").source(MemorySource::new(one_invalid())).sink(booking(&bank.pool));
+    job.dead_letters(letters).stop_on_signals(false).run().await.unwrap_err();
     assert_eq!((bank.totals(), bank.letters()), ([9; 3], 0));
     bank.sql("ALTER TABLE rejects DROP CONSTRAINT closed");
     let first_address = bank.pool.address();

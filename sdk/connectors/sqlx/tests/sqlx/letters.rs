@@ -45,7 +45,7 @@ fn job<DB: Db>(path: &Path, sink: Sink<DB>) -> JobBuilder<JsonLinesSource<Paymen
 fn spooled_commits<DB: Db>(bank: &Bank<DB>) -> usize {
     let value = if DB::IS_POSTGRES { "convert_from(value, 'UTF8')" } else { "value" };
     let marker = bank.sql(&format!("SELECT {value} FROM ratified_sqlx_markers WHERE name = 'letters/payments'"));
-    ratified::author::direct::Marker::summary_of(&marker).unwrap().commits.len()
+    ratified::author::direct::Marker::summary_of(&marker).unwrap_or_default().commits.len()
 }
 
 async fn letters_commit_with_the_output<DB: Db>(bank: Bank<DB>) {
@@ -86,14 +86,15 @@ async fn many_and_large_letters_keep_their_order<DB: Db>(bank: Bank<DB>) {
 
 fn own_letters<DB: Db>(pool: &Pool<DB>) -> SqlSink<Pool<DB>, DeadLetter> {
     SqlSink::each(pool, "rejects", |db, letter: &DeadLetter| {
-        DB::exec(db, format!("INSERT INTO rejects (reason) VALUES ('{}')", letter.content.len()))
+        let has_details = letter.reason.contains(r#""job":"payments""#);
+        DB::exec(db, format!("INSERT INTO rejects (reason) VALUES ('{} {has_details}')", letter.content.len()))
     })
 }
 
 async fn a_handler_of_letters_joins_too<DB: Db>(bank: Bank<DB>) {
     let job = job::<DB>(&input(bank.dir.path(), &mixed()), booking(&bank.pool));
     job.dead_letters(own_letters(&bank.pool).for_dead_letters()).run().await.unwrap();
-    assert_eq!(bank.sql("SELECT reason FROM rejects ORDER BY 1"), "19\n3");
+    assert_eq!(bank.sql("SELECT reason FROM rejects ORDER BY 1"), "19 true\n3 true");
     assert_eq!((bank.totals(), spooled_commits(&bank)), ([2; 3], 0));
 }
 
@@ -140,11 +141,36 @@ async fn letters_do_not_get_the_role_or_the_search_path_of_the_output() {
         };
         job.dead_letters(letters).run().await.unwrap();
         assert_eq!((bank.totals(), bank.letters()), ([3; 3], 3));
-        assert_eq!(
-            bank.sql("SELECT count(DISTINCT l.id) FROM ledger l JOIN rejects r ON l.xmin = r.xmin WHERE l.id > 0"),
-            "2"
-        );
+        assert_eq!(spooled_commits(&bank), 0);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_handler_of_letters_keeps_its_deferred_constraints() {
+    let bank = Bank::<Postgres>::new(&Postgres::start(), "deferred");
+    bank.sql(
+        "CREATE TABLE kinds (name text PRIMARY KEY); ALTER TABLE rejects ADD FOREIGN KEY (reason) REFERENCES kinds \
+         INITIALLY DEFERRED",
+    );
+    let letters = SqlSink::each(&bank.pool, "rejects", |db, _: &DeadLetter| {
+        let inserts =
+            "INSERT INTO rejects (reason) VALUES ('bad'); INSERT INTO kinds VALUES ('bad') ON CONFLICT DO NOTHING";
+        Postgres::exec(db, inserts.to_owned())
+    });
+    let job = job::<Postgres>(&input(bank.dir.path(), &mixed()), booking(&bank.pool));
+    job.dead_letters(letters.for_dead_letters()).run().await.unwrap();
+    assert_eq!((bank.letters(), spooled_commits(&bank)), (2, 0));
+}
+
+/// The marker's compare-and-set fails with the same error.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_division_by_zero_in_the_table_of_letters_is_no_conflict() {
+    let bank = Bank::<Postgres>::new(&Postgres::start(), "division");
+    bank.sql("ALTER TABLE rejects ADD CHECK (1 / (length(content) - 3) <> 9)");
+    let source = JsonLinesSource::new(input(bank.dir.path(), &[line(0, 1), line(1, 1), "bad".to_owned()]));
+    let job = bank.job_from(source, booking(&bank.pool)).checkpoint_records(1);
+    let error = job.run().await.unwrap_err().to_string();
+    assert!(error.contains("division by zero"), "{error}");
 }
 
 #[tokio::test]

@@ -1,13 +1,16 @@
 //! A batch handler names the records that it leaves out.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{
+    Arc, Mutex,
+    atomic::{AtomicUsize, Ordering::Relaxed},
+};
 
 use ratified::{prelude::*, sinks::sql::Rejects, testkit::check_handler};
 use ratified_sqlx::Driver as _;
 
 use crate::{
     bank::{Bank, Db, Payment, Sink},
-    drivers::Pool,
+    drivers::{Pool, Postgres},
     letters::{input, line},
 };
 
@@ -107,6 +110,26 @@ async fn a_named_record_stops_a_job_without_letters<DB: Db>(bank: Bank<DB>) {
     let error = job.stop_on_signals(false).run().await.unwrap_err().to_string();
     assert!(error.contains("unknown tenant 3"), "{error}");
     assert_eq!(bank.sql("SELECT count(*) FROM ledger WHERE id >= 3"), "0");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deadlock_that_is_named_as_a_reason_is_retried() {
+    let bank = Bank::<Postgres>::new(&Postgres::start(), "deadlock");
+    let calls = AtomicUsize::new(0);
+    let sink = SqlSink::batch_with_rejects(&bank.pool, "ledger", move |db, payments: &[Payment], rejects| {
+        let is_second = calls.fetch_add(1, Relaxed) == 1;
+        Box::pin(async move {
+            // The first call finds a true reject, so the second is that of a search.
+            if is_second {
+                let deadlock = "SAVEPOINT own; DO $$ BEGIN RAISE deadlock_detected; END $$".to_owned();
+                rejects.add(4, Postgres::exec(db, deadlock).await.unwrap_err());
+                return Postgres::exec(db, "ROLLBACK TO own".to_owned()).await;
+            }
+            book_all::<Postgres>(db, payments, rejects, Style::Right).await
+        })
+    });
+    let summary = bank.job(samples(), sink).run().await.unwrap();
+    assert_eq!((bank.totals()[1], bank.letters(), summary.restarts), (4, 1, 1));
 }
 
 async fn check_handler_tests_the_rejects<DB: Db>(bank: Bank<DB>) {

@@ -282,6 +282,10 @@ impl DynJobSink {
         self.transactions.time_writing
     }
 
+    pub(crate) const fn reset_time_writing(&mut self) {
+        self.transactions.time_writing = Duration::ZERO;
+    }
+
     /// Whether the next commit publishes a transaction of the sink. Valid after `seal`.
     pub(crate) fn has_staged(&self) -> bool {
         self.sealed.is_some()

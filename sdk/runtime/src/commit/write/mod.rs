@@ -112,7 +112,7 @@ pub(crate) struct Transactions {
     bytes: u64,
     /// The mean size of recently staged records.
     pub(crate) bytes_per_record: u64,
-    /// The total time that the output sink has spent on kept records. It has no wait for a connection, for dead letters
+    /// The time that the output sink has spent on kept records. It has no wait for a connection, for dead letters
     /// or for an earlier commit, which smaller checkpoints would not shorten.
     pub(crate) time_writing: Duration,
     /// Set from `enter` to `leave`. If the next call finds it set, a call was cancelled.

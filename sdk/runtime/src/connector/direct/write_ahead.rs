@@ -58,6 +58,13 @@ impl<R> WriteAhead<R> {
         Self { spool, encode, decode }
     }
 
+    /// The records as the sink would get them from the spool.
+    pub(super) fn as_spooled(&self, records: &[R]) -> Result<Vec<R>, SinkError> {
+        let mut frame = Vec::new();
+        records.iter().try_for_each(|record| (self.encode)(record, &mut frame))?;
+        (self.decode)(&frame).map_err(SinkError::unusable)
+    }
+
     pub(super) fn begin(&self, txn: &TxnContext) -> Spooling<R> {
         // Tag 0 is reserved for direct commits.
         let spooled = Spooled { tag: Uuid::new_v4().as_fields().0.max(1), frames: 0, checksum: 0 };

@@ -337,6 +337,8 @@ impl<S: DirectSink> WriterRecordHooks for DirectWriter<S> {
         letters: Vec<S::Record>,
     ) -> Result<Option<JoiningLetters>, SinkError> {
         let Some(hooks) = self.adapter.sink().hooks() else { return Ok(None) };
+        // A handler must not notice which way a letter has taken. Only JSON moves its details into `reason`.
+        let letters = self.adapter.spool()?.as_spooled(&letters)?;
         hooks.offer_letters(letters).await
     }
 

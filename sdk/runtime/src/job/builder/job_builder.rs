@@ -29,7 +29,7 @@ use crate::{
     },
 };
 
-/// A job with a source and a sink. If all its sinks are remote, it keeps its state in
+/// A job with a source and a sink. If all its sinks are remote or in a `durable_dir`, it keeps its state in
 /// [its destination](Self::state_in_destination) by default. Otherwise it needs a `state_dir` from
 /// `ratified::prelude::JobExt`, or a [`coordinator`](Self::coordinator).
 #[must_use = "a job does nothing until it is run"]

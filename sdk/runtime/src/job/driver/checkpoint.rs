@@ -77,7 +77,7 @@ impl Attempt<'_> {
         // A search may commit in pieces, and saves the state for each.
         let saved = if open.rejects.is_rejecting() { None } else { self.checkpoints.save_state_first().await? };
         let saving = started.elapsed();
-        let mut written_before = self.checkpoints.sink().time_writing();
+        self.checkpoints.sink().reset_time_writing();
         self.send_rest().await?; // Writes the outputs that have only been collected so far.
         let sent_at = Instant::now();
         self.rejects.seal(self.checkpoints.sink(), totals.records_in).await?;
@@ -94,7 +94,7 @@ impl Attempt<'_> {
         self.checkpoints.sink().notes().sample.clone_from(&self.mark.sample);
         if sealed.rejects.is_rejecting() {
             // The next checkpoint starts with its search, so the failed attempt says nothing about it.
-            written_before = self.checkpoints.sink().time_writing();
+            self.checkpoints.sink().reset_time_writing();
             let _paused = self.feed()?.pause().await;
             let searched = boxed(self.rejects.search(&mut self.checkpoints, &self.mark, totals, timing)).await?;
             // The sink has rejected every input of a job that has never accepted one, so it waits as above.
@@ -108,7 +108,7 @@ impl Attempt<'_> {
             self.feed()?.pace.follow(&rejects); // Makes later reads keep what a rejection would need.
         }
 
-        let writing = self.checkpoints.sink().time_writing().saturating_sub(written_before);
+        let writing = self.checkpoints.sink().time_writing();
         let state_bytes = self.checkpoints.state.written_bytes;
         let cost = Cost { total: started.elapsed(), writing, committing: saving + sent_at.elapsed(), state_bytes };
         self.policy.committed(Instant::now(), &sealed, cost);

@@ -147,7 +147,8 @@ impl Process {
         let Some((launch, dir)) = self.launcher.zip(self.state_dir.clone()) else {
             return Err(RunError::setup(
                 "the job has no coordinator; call .coordinator(url), or enable the feature `embedded` of ratified and \
-                 call .state_dir(path). A job whose sinks are all remote needs neither",
+                 call .state_dir(path). A job needs neither if all its sinks, that of dead letters too, are remote or \
+                 in a .durable_dir(path)",
             ));
         };
         let done = StopHandle::default();

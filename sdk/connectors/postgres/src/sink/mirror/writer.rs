@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use futures_util::future::{OptionFuture, join};
 use ratified_runtime::{
     SinkError, SinkWriter, TxnContext,
-    spi::{Current, JoiningLetters, Stage, WriterHooks, WriterRecordHooks},
+    spi::{Current, Stage, WriterHooks, WriterRecordHooks},
 };
 
 use super::{
@@ -177,10 +177,6 @@ impl WriterRecordHooks for MirrorWriter {
         handle.rows += changes.len() as u64;
         self.staged_bytes += changes.iter().map(|change| change.bytes() as u64).sum::<u64>();
         self.store_stage(written.map(|()| Stage::Open(transaction)))
-    }
-
-    async fn add_letters(&mut self, _: &TxnContext, letters: JoiningLetters) -> Result<bool, SinkError> {
-        self.conns.add_letters(letters).await
     }
 }
 

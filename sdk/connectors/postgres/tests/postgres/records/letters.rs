@@ -8,8 +8,12 @@ use crate::site::until;
 
 const DEFAULT_SERVER: [(&str, &str); 2] = [("fsync", "off"), ("max_prepared_transactions", "0")];
 const TABLE: &str = "CREATE TABLE t (id int)";
-/// The letters whose transaction has also written a row.
-const JOINED: &str = "SELECT count(*) FROM letters l WHERE EXISTS (SELECT FROM t WHERE t.xmin = l.xmin)";
+/// The commits that the dead-letter sink has made itself.
+const STAGED: &str = "SELECT count(*) FROM ratified.marker WHERE sink = 'dead-letters' AND client = ";
+
+fn staged_commits(shop: &Shop) -> String {
+    shop.server.sql(&format!("{STAGED}'shop-{}'", shop.round))
+}
 
 fn row(id: i64) -> Result<Value, ratified::BoxError> {
     if id < 0 { Err(Cause::invalid_record("a\tnegative\\ id").into()) } else { Ok(json!({ "id": id })) }
@@ -24,14 +28,14 @@ fn job(shop: &Shop, database: &Database) -> JobBuilder<MemorySource<i64>, Postgr
 async fn letters_join_the_output_only_on_the_same_database_value() {
     let mut shop = Shop::start_with(&DEFAULT_SERVER).await;
     let database = shop.database();
-    for (of_letters, joined) in [(database.clone(), "2"), (shop.database(), "0")] {
+    for (of_letters, staged) in [(database.clone(), "0"), (shop.database(), "2")] {
         shop.create(TABLE);
         job(&shop, &database).dead_letters(PostgresSink::table(&of_letters, "letters")).run().await.unwrap();
         assert_eq!(
             shop.server.sql("SELECT content FROM letters WHERE strpos(reason, 'negative') > 0 ORDER BY n"),
             "-2\n-4"
         );
-        assert_eq!((shop.rows(), shop.server.sql(JOINED)), ("(1) (3)".to_owned(), joined.to_owned()));
+        assert_eq!((shop.rows(), staged_commits(&shop)), ("(1) (3)".to_owned(), staged.to_owned()));
 
         shop.create(TABLE);
         let letters = PostgresSink::table(&of_letters, "letters");
@@ -41,7 +45,7 @@ async fn letters_join_the_output_only_on_the_same_database_value() {
             .await
             .unwrap();
         assert_eq!(shop.server.sql("SELECT content, reason FROM letters ORDER BY n"), "-2|\n-4|");
-        assert_eq!(shop.server.sql(JOINED), joined);
+        assert_eq!(staged_commits(&shop), staged);
     }
 }
 
@@ -61,7 +65,7 @@ async fn a_letter_that_is_rejected_or_dropped_keeps_the_output_back() {
         assert_eq!(shop.rows(), "(1)");
         shop.server.sql(removal);
         run().await.unwrap();
-        assert_eq!((shop.rows(), shop.server.sql(JOINED)), ("(1) (3)".to_owned(), "2".to_owned()));
+        assert_eq!((shop.rows(), staged_commits(&shop)), ("(1) (3)".to_owned(), "0".to_owned()));
     }
 }
 
@@ -79,6 +83,6 @@ async fn a_running_job_follows_a_new_table_of_letters() {
     shop.server.sql("DROP TABLE letters; CREATE TABLE letters (position text, content int, reason text)");
     sender.send(2, -2).await.unwrap();
     drop(sender);
-    running.await.unwrap().unwrap();
+    assert_eq!(running.await.unwrap().unwrap().restarts, 0);
     assert_eq!(shop.server.sql("SELECT content FROM letters"), "-2");
 }

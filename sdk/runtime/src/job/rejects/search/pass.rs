@@ -8,6 +8,8 @@ use std::{
     time::Duration,
 };
 
+use tokio::time::Instant;
+
 use super::{Failure, Interrupt, Search, stride::Stride};
 use crate::{
     commit::{RuntimeError, StageOutcome, WriterCall},
@@ -92,15 +94,19 @@ impl<C: Checkpoints> Search<'_, C> {
         let mut max_records = self.checkpoints.sink().batch_records();
         let large_chunk =
             self.rejects.config.max_write_records.unwrap_or(max_records.saturating_mul(BATCHES_PER_LARGE_CHUNK));
-        let written_before = self.checkpoints.sink().time_writing();
+        let mut began: Option<Instant> = None;
         while let Some(&next) = queue.front() {
             self.report_progress();
-            if queue.back().is_some_and(|last| last + 1 == self.piece.inputs.end) {
-                let writing = self.checkpoints.sink().time_writing().saturating_sub(written_before);
-                self.check_duration(writing, next)?;
+            if let Some(began) = began.filter(|_| queue.back().is_some_and(|last| last + 1 == self.piece.inputs.end)) {
+                self.check_duration(began.elapsed(), next)?;
             }
             let chunk = self.next_chunk(&queue, stride.limit(), max_records);
-            let (error, suspect) = match self.try_chunk(&chunk).await? {
+            let written_before = self.checkpoints.sink().time_writing();
+            let tried = self.try_chunk(&chunk).await?;
+            // The transaction holds locks from its first write on, and none while it waits for a connection.
+            let writing = self.checkpoints.sink().time_writing().saturating_sub(written_before);
+            began = began.or_else(|| Instant::now().checked_sub(writing));
+            let (error, suspect) = match tried {
                 Tried::Declined { error, suspect } => (error, suspect),
                 Tried::Staged(rejected) => {
                     stride.accepted(chunk.len());
@@ -141,8 +147,8 @@ impl<C: Checkpoints> Search<'_, C> {
     }
 
     /// Rejections slow a checkpoint that was sized without them. It is then shortened once, to release its locks.
-    fn check_duration(&self, writing: Duration, next: usize) -> Result<(), Interrupt> {
-        let is_overdue = self.rejects.config.write_time.is_some_and(|time| writing > time * OVERDUE_FACTOR);
+    fn check_duration(&self, duration: Duration, next: usize) -> Result<(), Interrupt> {
+        let is_overdue = self.rejects.config.write_time.is_some_and(|time| duration > time * OVERDUE_FACTOR);
         let has_failed = self.piece.inputs_sent_since_failure.is_some();
         if !is_overdue || has_failed || self.piece.error_after_commit.is_some() || !self.can_shorten() {
             return Ok(());

@@ -60,7 +60,7 @@ impl DynCommitter for Committer {
         output.and(letters)
     }
 
-    /// Finds the outcome of an interrupted direct commit. Dead letters are always staged, so only the output knows it.
+    /// Finds the outcome of an interrupted direct commit. Only the output decides it.
     async fn settle(&self, txn: &TxnContext, handle: &Handle) -> Result<Option<Outcome>, SinkError> {
         let handle: &JobHandle = handle.typed();
         self.output.settle(txn, &handle.output).await

@@ -104,7 +104,8 @@ impl DynSink for JobSinks {
     fn capabilities(&self) -> Capabilities {
         let mut output = self.output.capabilities();
         // A *probe* asks a sink a question, such as whether it has output. Only the output sink's answers count, so its
-        // defaults are filled in before the merge. Dead letters are always staged, so their staging checks always run.
+        // defaults are filled in before the merge. Any commit may have to stage its letters, so their staging checks
+        // always run.
         output.complete_probes();
         // Dead letters are rare, so their sink does not choose the checkpoint size.
         let mut letters = self.letters.as_deref().map(Composite::capabilities);
