@@ -329,7 +329,9 @@ async fn rolled_back_store_fails_all_later_calls() {
 #[tokio::test]
 async fn a_rejected_credential_does_not_show_a_replaced_store() {
     let server = ScriptedServer::start(vec![coordinator_response(403, 7, &problem(Code::Forbidden))]).await;
-    assert!(!commit(&server.api()).await.unwrap_err().is_store_replaced());
+    let (name, id) = client_and_id();
+    let error = server.api().get(&name, id, None).await.unwrap_err();
+    assert!(error.code() == Some(Code::Forbidden) && !error.is_store_replaced(), "{error}");
 }
 
 #[tokio::test]

@@ -150,7 +150,9 @@ async fn a_pause_of_the_pooler_between_the_rows_and_their_dead_letters_completes
     let console = pooler.url().replace("/postgres?", "/pgbouncer?");
     let pause = Arc::new(Mutex::new(None));
     let started = pause.clone();
-    let letters = PostgresSink::<DeadLetter>::table(&database, "letters").on_step(move |step| {
+    // With a `Database` of their own, the letters need a second connection.
+    let of_letters = Database::new(&pooler.url()).unwrap().timeout(Duration::from_secs(3600)).unwrap();
+    let letters = PostgresSink::<DeadLetter>::table(&of_letters, "letters").on_step(move |step| {
         let mut started = started.lock().unwrap();
         if step == PostgresStep::Begin && started.is_none() {
             *started = Some(Postgres::program("psql").args([&console, "-c", "PAUSE", "-c", "RESUME"]).spawn().unwrap());
