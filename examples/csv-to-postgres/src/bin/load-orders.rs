@@ -19,7 +19,6 @@ async fn main() -> anyhow::Result<ExitCode> {
     let job = Job::named("orders")
         .source(CsvSource::<Order>::new("orders.csv"))
         .sink(PostgresSink::table(&database, "orders"))
-        .dead_letters(PostgresSink::table(&database, "rejects"))
-        .state_in_destination();
+        .dead_letters(PostgresSink::table(&database, "rejects"));
     Ok(job.run_cli().await)
 }
