@@ -164,7 +164,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     ///
     /// In these cases, a named record rejects its batch, and the job repeats the others without it:
     ///
-    /// * It is the first after a checkpoint without any.
+    /// * The previous checkpoint had no rejected record. The job then repeats the whole checkpoint once.
     /// * An input of the batch has several outputs. They become one dead letter together.
     /// * The sink is a member of a `Composite`.
     ///

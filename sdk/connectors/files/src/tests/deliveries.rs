@@ -178,6 +178,17 @@ async fn a_source_that_stopped_at_malformed_text_resumes_once_its_encoding_is_de
 }
 
 #[tokio::test]
+async fn an_encoding_that_is_declared_too_late_is_no_changed_file() {
+    let (_dir, path) = file(b"Ada\nRen\xe9\nBo\n");
+    let mut source = FileSource::from(LineSource::new(&path).encoding(TextEncoding::UTF_8));
+    read_all(&mut source, None, 9).await.unwrap();
+    let position = source.position();
+    let mut source = FileSource::from(LineSource::new(&path).encoding(TextEncoding::WINDOWS_1252));
+    let error = source.seek(Some(&position)).await.unwrap_err().to_string();
+    assert!(error.contains("its first 3 lines were read as UTF-8"), "{error}");
+}
+
+#[tokio::test]
 async fn a_malformed_header_or_title_stops_the_source_before_its_first_row() {
     for (content, line) in [(&b"id,Stra\xdfe\n1,a\n"[..], 1), (b"Export\nUms\xe4tze\nid,name\n1,a\n", 2)] {
         let skipped = if line == 1 { 0 } else { 2 };

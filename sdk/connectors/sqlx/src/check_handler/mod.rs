@@ -42,7 +42,8 @@ const CLOCK_TICK: Duration = Duration::from_secs(1);
 /// ```
 ///
 /// Give it about 20 records that reach each branch of the handler. **Repeat keys**, and include a record that the
-/// handler rejects. `sink` stands for the start of a process, so it must also create whatever the handler captures.
+/// handler rejects. For `batch_with_rejects`, include two neighbours that it names, after one that it accepts.
+/// `sink` stands for the start of a process, so it must also create whatever the handler captures.
 ///
 /// The first run commits each record alone. The others must give the same rows and dead letters:
 ///

@@ -170,7 +170,7 @@ impl<D: Driver, R: Send + Sync + 'static> Replica<D, R> {
         Ok(letters)
     }
 
-    /// Halves a rejected batch until it has found the records.
+    /// Divides a rejected batch until it has found the records.
     async fn write(
         &self,
         transaction: &mut SqlTransaction<D>,
@@ -192,11 +192,14 @@ impl<D: Driver, R: Send + Sync + 'static> Replica<D, R> {
             let Err(error) = tried else { continue };
             if batch.len() == 1 {
                 letters.insert(batch.start, error.to_string());
-            } else {
-                let middle = batch.start + batch.len() / 2;
-                remaining.extend([middle..batch.end, batch.start..middle]);
-                rejected_batches.push((batch, error));
+                continue;
             }
+            // A wrong index may show only from a call's second reject on, so those calls stay as long as they can be.
+            let is_shortened = calls == Calls::BatchWithRejects;
+            let cut = if is_shortened { batch.end - batch.len().div_ceil(16) } else { batch.start + batch.len() / 2 };
+            let end = remaining.pop_if(|_| is_shortened).map_or(batch.end, |later| later.end);
+            remaining.extend([cut..end, batch.start..cut]);
+            rejected_batches.push((batch, error));
         }
         // `JobSink` and engines cannot split such a batch, nor can a job split the outputs of one input.
         match rejected_batches.iter().rfind(|(batch, _)| letters.range(batch.clone()).next().is_none()) {

@@ -27,6 +27,7 @@ enum Style {
     WritesRejects,
     NamesTheFirst,
     CountsFromOne,
+    CountsAccepted,
 }
 
 async fn book_all<DB: Db>(
@@ -41,6 +42,7 @@ async fn book_all<DB: Db>(
             let index = match style {
                 Style::NamesTheFirst => 0,
                 Style::CountsFromOne => index + 1,
+                Style::CountsAccepted => payments[..index].iter().filter(|earlier| earlier.cents != UNKNOWN).count(),
                 Style::Right | Style::WritesRejects => index,
             };
             rejects.add(index, format!("unknown tenant {id}"));
@@ -134,11 +136,14 @@ async fn a_deadlock_that_is_named_as_a_reason_is_retried() {
 
 async fn check_handler_tests_the_rejects<DB: Db>(bank: Bank<DB>) {
     let pool = &bank.pool;
+    // The table rejects the last payment. Halving the batch would separate the two that the handler names.
+    let samples = || (0..).zip([1, 1, UNKNOWN, UNKNOWN, 1, 0]).map(|(id, cents)| Payment { id, cents });
     for (style, is_per_input, expected) in [
         (Style::Right, false, ""),
         (Style::WritesRejects, false, "writes something for a record that it names"),
         (Style::WritesRejects, true, "writes something for a record that it names"),
         (Style::NamesTheFirst, false, "names a wrong index"),
+        (Style::CountsAccepted, false, "names a wrong index"),
         (Style::CountsFromOne, false, "rejected index 1 of a slice of 1 records"),
     ] {
         let checked = check_handler(samples(), || sink(pool, style).0.transaction_per_input(is_per_input))

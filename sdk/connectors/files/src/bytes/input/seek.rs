@@ -5,6 +5,7 @@ use ratified_runtime::author::escaped;
 use super::{Input, LineEnds};
 use crate::{
     bytes::{
+        encoding::TextEncoding,
         json_array::Arrays,
         plain_file::{PROGRESS_BYTES, Prefix},
         read_options::ReadOptions,
@@ -24,8 +25,23 @@ impl Input {
                 *self = lines;
                 Ok(())
             }
+            Err(FileSourceError::Changed { .. }) if self.was_read_as_utf8(to) => {
+                let why = format!(
+                    "its first {} lines were read as UTF-8, so its encoding cannot change. Declare UTF-8 again, and \
+                     correct the dead letters. To load it all again instead, empty the output and use `reset`",
+                    to.lines
+                );
+                Err(failed(self.path())(std::io::Error::other(why)))
+            }
             sought => sought,
         }
+    }
+
+    /// Such a file would otherwise count as a new one, and be loaded a second time.
+    fn was_read_as_utf8(&self, to: &FilePosition) -> bool {
+        let as_utf8 = ReadOptions { encoding: Some(TextEncoding::UTF_8), ..self.options };
+        self.options.encoding.is_some_and(|declared| declared != TextEncoding::UTF_8)
+            && self.reopen(as_utf8).is_ok_and(|mut input| input.seek_in_text(to).is_ok())
     }
 
     /// Lines are counted again, because release 8c024a7 stored positions between `\r` and `\n` with one line fewer.
