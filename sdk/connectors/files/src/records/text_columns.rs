@@ -25,6 +25,7 @@ pub(crate) struct TextColumns {
     job: Option<JobInfo>,
 }
 
+#[cfg_attr(not(feature = "csv"), allow(dead_code, reason = "only the CSV readers call some methods"))]
 impl TextColumns {
     pub(crate) fn declared(names: Vec<String>) -> Self {
         Self { names: Arc::new((names, Spelling::Kept).into()), job: None }
