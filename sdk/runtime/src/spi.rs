@@ -28,6 +28,7 @@ pub use crate::{
             version::VersionUpTo,
         },
         claims::ClaimsExt,
+        commit_row,
         composite::{
             committer::CompositeCommitter, handle::CompositeHandle, names::MemberName, writer::CompositeWriter,
         },
@@ -35,6 +36,7 @@ pub use crate::{
         direct::{
             markers::MarkerSummary,
             positions::{CommittedPosition, Positions},
+            rows::MarkerRows,
             writer::DirectWriter,
         },
         document,

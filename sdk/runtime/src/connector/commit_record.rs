@@ -2,7 +2,7 @@
 //!
 //! A job must notice a second copy and a destination that has lost commits. A destination with transactions does both
 //! inside the transaction that carries the rows. The commit record is the client's claim, `commit` and `done` keys,
-//! read and replaced as one. Earlier releases use the same keys, so an upgrade needs no migration.
+//! read and replaced as one. The SQL sinks store most commits as a [commit row](super::commit_row).
 //! `tests/simulation/tests/continuity/commit_record.rs` runs these rules.
 //!
 //! | Rule | Without it |
@@ -18,8 +18,8 @@
 //!
 //! Each destination holds the record in its own way:
 //!
-//! * PostgreSQL locks the client's row in `ratified.owner`. A small commit takes one transaction and two round trips.
-//!   The first pipelines `BEGIN`, the check, the rows and the marker. The second replaces the record and commits.
+//! * PostgreSQL compares its commit row, or else locks the client's row in `ratified.owner`. A small commit takes two
+//!   round trips. The first pipelines `BEGIN`, the check and the rows. The second replaces the record and commits.
 //! * One-trait sinks and Pulsar replace the marker, which contains the record, by compare-and-set. That takes one
 //!   transaction.
 //! * In Kafka, the producer has fenced all other producers of the client. A small commit takes eight requests.
@@ -127,6 +127,16 @@ impl CommitRecord {
     /// [`verify_committed`](super::SinkCommitter::verify_committed) does, and otherwise returns [`SinkError::lost`].
     pub fn predecessor(&self) -> Option<TxnId> {
         self.predecessor
+    }
+
+    /// Whether this commit follows `txn`, and has no other records to remove.
+    pub fn replaces_only(&self, txn: TxnId) -> bool {
+        self.predecessor == Some(txn) && self.obsolete == [txn]
+    }
+
+    /// The value of the record, if this commit is published by its own transaction alone.
+    pub fn complete_value(&self) -> Option<&[u8]> {
+        self.value.as_deref().filter(|_| self.is_complete)
     }
 
     /// The keys besides the [claim](Self::claim) that `check` needs, in byte order.

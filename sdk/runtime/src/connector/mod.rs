@@ -5,6 +5,7 @@ mod blocks;
 mod capabilities;
 pub(crate) mod claims;
 mod commit_record;
+pub mod commit_row;
 pub mod composite;
 pub mod cpu;
 pub mod direct;

@@ -147,12 +147,14 @@ pub struct Decider<W> {
     pub name: String,
     /// The place of the [claims](SinkCommitter::claims) whose [`CommitRecord`] the writer maintains.
     pub record: Option<Place>,
+    /// See [`with_commit_row`](Self::with_commit_row).
+    pub has_commit_row: bool,
 }
 
 impl<W> Decider<W> {
     /// A deciding writer of this destination.
     pub fn new(writer: W, name: impl Into<String>) -> Self {
-        Self { writer, name: name.into(), record: None }
+        Self { writer, name: name.into(), record: None, has_commit_row: false }
     }
 
     /// Declares that the writer checks and replaces the [`CommitRecord`] in the claims of this place. That saves a job
@@ -163,9 +165,17 @@ impl<W> Decider<W> {
         self
     }
 
+    /// Declares that the writer keeps a [commit row](crate::spi::commit_row) beside the records. Its commits then stop
+    /// earlier releases, which would overlook that row.
+    #[must_use]
+    pub fn with_commit_row(mut self) -> Self {
+        self.has_commit_row = true;
+        self
+    }
+
     /// Wraps the writer.
     pub fn map<V>(self, wrap: impl FnOnce(W) -> V) -> Decider<V> {
-        Decider { writer: wrap(self.writer), name: self.name, record: self.record }
+        Decider { writer: wrap(self.writer), name: self.name, record: self.record, has_commit_row: self.has_commit_row }
     }
 }
 

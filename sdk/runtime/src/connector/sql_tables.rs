@@ -6,16 +6,24 @@
 /// The table of `SqlSink` that has each client's [marker](crate::direct::Marker), in the columns `name` and `value`.
 pub const MARKERS: &str = "ratified_sqlx_markers";
 
-/// A query that returns a row if the marker table is in the search path and readable, and one for a client's marker.
+/// Precedes the name of a marker in that of its [commit row](super::commit_row).
+pub const COMMIT_ROW: &str = "at/";
+
+/// A query that returns a row if the marker table is in the search path and readable, and one for the two
+/// [parts](crate::spi::MarkerRows) of a client's marker.
 pub fn marker_queries(client: &str) -> [String; 2] {
     [
         format!("SELECT WHERE has_table_privilege(to_regclass('{MARKERS}'), 'SELECT')"),
-        format!("SELECT convert_from(value, 'UTF8') FROM {MARKERS} WHERE name = {client}"),
+        format!(
+            "SELECT convert_from(value, 'UTF8'), (SELECT value FROM {MARKERS} WHERE name = '{COMMIT_ROW}' || {client}) \
+             FROM {MARKERS} WHERE name = {client}"
+        ),
     ]
 }
 
 /// A query that returns another for each readable table `staged` of `PostgresSink`. Those return the key and the Base64
-/// value of each record of a client, which is stored under the `sink` `claims:<name>:<client>`.
+/// value of each record of a client, which is stored under the `sink` `claims:<name>:<client>`. The caller
+/// [resolves](super::commit_row::resolve) their commit row.
 pub fn staged_queries(client: &str) -> String {
     format!(
         "SELECT format('SELECT client::text, encode(decode(parts, ''escape''), ''base64'') FROM %s \

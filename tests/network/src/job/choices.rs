@@ -131,6 +131,8 @@ pub enum Choice {
     JoinedLetters,
     /// The sink stages a batch without its bad records, and names them.
     NamedRejects,
+    /// The marker has a base and a commit row.
+    CommitRow,
 }
 
 /// A seed has one value of each row.
@@ -191,6 +193,7 @@ const OPTIONS: &[Choice] = &[
     SplitsPages,
     JoinedLetters,
     NamedRejects,
+    CommitRow,
 ];
 /// A seed with `Stream` has about half of these. Each also implies a stream.
 pub(super) const STREAM_OPTIONS: &[Choice] = &[Increasing, UntilEnd, ResumesEarly];
@@ -211,6 +214,7 @@ const CONFLICTS: &[(Choice, &[Choice])] = &[
     (BadDeploy, &[OneCopy, NoSteps, FlatMap, Flaky]),
     (TracksPosition, &[Staged, Consuming, WriteAhead]),
     (BeginIfUnchanged, &[Staged, Consuming, WriteAhead]),
+    (CommitRow, &[Staged, Consuming, WriteAhead]),
     (CheckedCommits, &[Direct, Savepoints, WriteAhead, TwoTables]),
     (SlowPublishing, &[Direct, Savepoints, WriteAhead]),
     // `open` could not publish a full queue of commits in time.

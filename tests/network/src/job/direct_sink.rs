@@ -6,7 +6,7 @@ use ratified_runtime::{
     author::Capabilities,
     direct::{Direct, DirectSink, Marker, Spool},
     job::DeadLetter,
-    spi::{CommittedPosition, DirectHooks, JoiningLetters},
+    spi::{CommittedPosition, DirectHooks, JoiningLetters, MarkerRows, commit_row::CommitRow},
 };
 
 use super::{
@@ -68,8 +68,8 @@ fn move_cursor(link: &Link, database: &Database, previous: Option<u64>, next: u6
     (CURSOR.to_owned(), Some(serde_json::to_vec(&(next, database.moves)).expect("JSON")))
 }
 
-/// A marker that holds the job's position lists its last two direct commits. Any other keeps all that a short run
-/// makes.
+/// A marker that holds the job's position lists its last two direct commits, and one with a commit row only the last.
+/// Any other keeps all that a short run makes.
 ///
 /// The model and `stops.rs` then show that no frozen copy and no spool needs the others.
 fn check_listed_commits(link: &Link, is_of_output: bool, marker: Marker<'_>) -> Checked {
@@ -81,12 +81,31 @@ fn check_listed_commits(link: &Link, is_of_output: bool, marker: Marker<'_>) -> 
     let is_only_store = !link.sim.has(Choice::WriteAhead) && !link.sim.has(Choice::TwoTables);
     let holds_position = is_of_output && is_only_store && link.sim.has(Choice::StateInDestination);
     let count = next.commits.len();
-    let is_right = if holds_position { count <= 2 } else { count > previous.commits.len() || count >= 128 };
+    let is_right = if MarkerRows::of(marker.value).row.is_some() {
+        count == 1
+    } else if holds_position {
+        count <= 2
+    } else {
+        count > previous.commits.len() || count >= 128
+    };
     if is_right { Ok(()) } else { Err(format!("a marker lists {count} commits after {}", previous.commits.len())) }
 }
 
 fn marker_name<R: Row>(key: &str) -> String {
     format!("{}/marker/{key}", R::TABLE)
+}
+
+fn stored_marker(database: &Database, name: &str) -> Option<String> {
+    database.get(name).map(|value| String::from_utf8(value).expect("text"))
+}
+
+/// Of a marker with a commit row, only that row is compared, as `SqlSink` does.
+fn has_marker(database: &Database, name: &str, expected: Option<&str>) -> bool {
+    let stored = stored_marker(database, name);
+    match expected.and_then(|expected| MarkerRows::of(expected).row) {
+        Some(row) => stored.is_some_and(|stored| MarkerRows::of(&stored).row == Some(row)),
+        None => stored.as_deref() == expected,
+    }
 }
 
 #[async_trait]
@@ -140,8 +159,11 @@ impl<R: Row> DirectSink for Table<R> {
         }
         let name = marker_name::<R>(marker.key);
         let label = format!("compare and set {name}");
-        let previous = marker.previous.map(Vec::from);
+        let previous = marker.previous.map(str::to_owned);
         let value = Vec::from(marker.value);
+        if marker.previous.is_some_and(|previous| MarkerRows::of(previous).base == MarkerRows::of(marker.value).base) {
+            self.link.sim.reach(Situation::NarrowCommit);
+        }
         let conflict = marker.conflict();
         let one_in = if transaction.rows.is_empty() { 100 } else { 12 };
         let link = self.link.clone();
@@ -149,7 +171,7 @@ impl<R: Row> DirectSink for Table<R> {
             if database.failovers != transaction.failovers {
                 return Err(SinkError::indeterminate("the connection was closed"));
             }
-            if database.get(&name) != previous {
+            if !has_marker(database, &name, previous.as_deref()) {
                 return Err(conflict);
             }
             let mut objects = vec![(name, Some(value))];
@@ -175,8 +197,7 @@ impl<R: Row> DirectSink for Table<R> {
     }
 
     async fn marker(&self, key: &str) -> Result<Option<String>, SinkError> {
-        let value = self.link.read(|database| database.get(&marker_name::<R>(key))).await?;
-        Ok(value.map(|value| String::from_utf8(value).expect("text")))
+        self.link.read(|database| stored_marker(database, &marker_name::<R>(key))).await
     }
 
     fn hooks(&self) -> Option<&dyn DirectHooks<Record = Self::Record, Transaction = Self::Transaction>> {
@@ -190,9 +211,30 @@ impl<R: Row> DirectHooks for Table<R> {
         if !self.link.sim.has(Choice::BeginIfUnchanged) {
             return None;
         }
-        let is_unchanged =
-            |database: &Database| database.get(&marker_name::<R>(key)).as_deref() == Some(marker.as_bytes());
+        let is_unchanged = |database: &Database| has_marker(database, &marker_name::<R>(key), Some(marker));
         self.link.read(|database| is_unchanged(database).then(|| Transaction::begin(database))).await.ok()?
+    }
+
+    fn has_commit_row(&self) -> bool {
+        self.link.sim.has(Choice::CommitRow)
+    }
+
+    async fn replace_base(&self, base: Marker<'_>, token: &[u8]) -> Result<(), SinkError> {
+        let name = marker_name::<R>(base.key);
+        let label = format!("replace the base of {name}");
+        let replace = |database: &mut Database| {
+            let stored = stored_marker(database, &name).ok_or_else(|| base.conflict())?;
+            let stored = MarkerRows::of(&stored);
+            let row = stored.row.filter(|_| Some(stored.base) == base.previous).ok_or_else(|| base.conflict())?;
+            if row.txn().is_some() {
+                self.link.sim.reach(Situation::BaseReplacedAfterCommit);
+            }
+            let row = CommitRow::from_bytes(&[token, &row.to_bytes()[token.len()..]].concat());
+            let value = MarkerRows { base: base.value, row }.join().into_bytes();
+            database.apply(Write { objects: vec![(name.clone(), Some(value))], ..Write::default() });
+            Ok(())
+        };
+        self.link.write(&label, replace).await?
     }
 
     fn begins_at(&self, transaction: &mut Transaction<R>, position: &CommittedPosition) {

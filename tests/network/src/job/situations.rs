@@ -40,6 +40,10 @@ pub enum Situation {
     LettersJoined,
     /// The sink has staged a batch without its bad records.
     RecordsLeftOut,
+    /// A commit has changed only the commit row.
+    NarrowCommit,
+    /// A process has replaced the base under a commit row that has a later commit.
+    BaseReplacedAfterCommit,
 }
 
 /// Every situation, with choices that make it likely.
@@ -60,4 +64,6 @@ pub const SITUATIONS: &[(Situation, &[Choice])] = &[
     (UnorderedOverlap, &[ResumesEarly]),
     (LettersJoined, &[JoinedLetters, RareRejections]),
     (RecordsLeftOut, &[NamedRejects, RareRejections, NoSteps]),
+    (NarrowCommit, &[CommitRow]),
+    (BaseReplacedAfterCommit, &[CommitRow, RollingDeploy, TinySizes]),
 ];

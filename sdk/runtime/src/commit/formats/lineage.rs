@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Envelope, Notes};
 use crate::{
     commit::error::{Result, RuntimeError},
-    connector::{Slot, author::Version},
+    connector::{Slot, author::VersionUpTo},
     redact::{MAX_STORED_BYTES, redacted},
 };
 
@@ -66,7 +66,8 @@ pub struct EarlierDestination {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lineage {
-    version: Version<1>,
+    /// 2 if only a release that knows commit rows can find the last commit in the destination.
+    version: VersionUpTo<2>,
     /// The newest earlier commit that wrote something.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) previous: Option<Write>,
@@ -131,6 +132,11 @@ impl Lineage {
         }
     }
 
+    /// Makes earlier releases stop at this commit and at all later ones. They would resume from the row's base.
+    pub(crate) fn require_commit_rows(&mut self) {
+        self.version = VersionUpTo::LATEST;
+    }
+
     pub(crate) fn wrote(&mut self, txn: TxnId, handle: &[u8]) {
         self.previous =
             Some(Write { txn, handle: String::from_utf8_lossy(handle).into(), places: self.places.clone() });
@@ -174,13 +180,13 @@ impl Lineage {
     }
 
     /// Encodes a commit with the first form of the lineage that fits the payload limit, so that the lineage never fails
-    /// a commit. If none fits, or the lineage has only defaults, it is not stored.
+    /// a commit. If none fits, or the lineage has only defaults, only a version above 1 is stored.
     pub(crate) fn payload(&self, mut envelope: Envelope) -> Result<Payload> {
-        let Self { accepted, is_engine, .. } = *self;
+        let Self { version, accepted, is_engine, .. } = *self;
         let previous = || self.previous.clone().map(|write| Write { handle: String::new(), ..write });
         let complete = || self.clone();
         let without_handle = || Self { previous: previous(), ..self.clone() };
-        let minimal = || Self { previous: previous(), accepted, is_engine, ..Self::default() };
+        let minimal = || Self { version, previous: previous(), accepted, is_engine, ..Self::default() };
         let forms: [&dyn Fn() -> Self; 3] = [&complete, &without_handle, &minimal];
         for lineage in forms.iter().map(|form| form()).filter(|lineage| *lineage != Self::default()) {
             envelope.lineage = serde_json::to_vec(&lineage).ok();
@@ -190,7 +196,8 @@ impl Lineage {
         }
         // An engine's empty position only carries the lineage. Without `is_engine`, it would pass for a job's.
         envelope.position.take_if(|_| is_engine);
-        Envelope { lineage: None, ..envelope }.to_payload()
+        let bare = Some(Self { version, ..Self::default() }).filter(|bare| *bare != Self::default());
+        Envelope { lineage: bare.and_then(|bare| serde_json::to_vec(&bare).ok()), ..envelope }.to_payload()
     }
 
     /// The payload of an engine's transaction. It has a lineage only if the sink has claim stores, and so `places`.
@@ -254,8 +261,18 @@ mod tests {
         let stored = Envelope::from_payload(&lineage.payload(envelope(None, 1)).unwrap()).unwrap();
         assert_eq!(stored.lineage.as_deref(), Some(json.as_bytes()));
         assert_eq!(Lineage::of(&stored).unwrap(), lineage);
-        let newer = Envelope { lineage: Some(json.replacen(":1", ":2", 1).into()), ..stored };
-        assert!(Lineage::of(&newer).unwrap_err().to_string().contains("version 2"));
+        let newer = Envelope { lineage: Some(json.replacen(":1", ":3", 1).into()), ..stored };
+        assert!(Lineage::of(&newer).unwrap_err().to_string().contains("version 3"));
+    }
+
+    #[test]
+    fn version_2_is_inherited_and_no_position_displaces_it() {
+        let mut lineage = lineage();
+        lineage.require_commit_rows();
+        for position in [100, 65_420, 65_500] {
+            let after = Lineage::after(id(5), &lineage.payload(envelope(None, position)).unwrap()).unwrap();
+            assert_eq!(after.version.get(), 2);
+        }
     }
 
     #[test]

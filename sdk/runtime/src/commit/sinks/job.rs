@@ -132,6 +132,9 @@ impl DynJobSink {
     async fn commit_output(&mut self, mut sealed: Sealed, position: &[u8]) -> Result<TxnId> {
         let mut envelope = Envelope::new(sealed.txn.slot, Some(sealed.encoded.clone()), Some(position.to_vec()));
         envelope.decider = self.transactions.decider.as_ref().map(|decider| decider.name.clone());
+        if self.transactions.decider.as_ref().is_some_and(|decider| decider.has_commit_row) {
+            self.lineage.require_commit_rows();
+        }
         let payload = self.lineage.payload(envelope)?;
 
         match self.transactions.decider {

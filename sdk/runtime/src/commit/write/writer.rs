@@ -38,11 +38,12 @@ impl Writer {
         limit: RetryLimit,
     ) -> Result<Self> {
         if settings.commits_directly
-            && let Some(Decider { writer, name, record }) =
+            && let Some(Decider { writer, name, record, has_commit_row }) =
                 destination.sink_call(CALL, limit, || sink.direct_writer()).await?
         {
             let name = beginning(&name, MAX_NAME_BYTES).to_owned();
-            return Ok(Self { inner: SyncWrapper::new(writer), decider: Some(Decider { writer: (), name, record }) });
+            let decider = Decider { writer: (), name, record, has_commit_row };
+            return Ok(Self { inner: SyncWrapper::new(writer), decider: Some(decider) });
         }
         let writer = destination.sink_call(CALL, limit, || sink.writer()).await?;
         Ok(Self { inner: SyncWrapper::new(writer), decider: None })

@@ -58,6 +58,9 @@ const MAX_KEPT: usize = 20_000;
 /// | A frozen copy that wakes | Its commit counts as expired, never as aborted. The copy then finds that it is fenced |
 /// | A spool, as of dead letters | Spooled commits stay in the list as long as in any other marker |
 /// | A coordinator or a checkpoint that was restored | Such a job has neither |
+///
+/// `SqlSink` lists only its last direct commit, wherever the job keeps its state. A restored coordinator then finds that
+/// its commit has expired, and the job stops until `seek --to destination`.
 pub struct Direct<S: DirectSink> {
     pub(super) markers: Arc<Markers<S>>,
     pub(super) write_ahead: Option<WriteAhead<S::Record>>,
@@ -199,11 +202,15 @@ impl<S: DirectSink> Direct<S> {
         }
         // A marker with the job's position needs only a short list; see "The list of commits" above. Head records
         // (`commit/rules/heads.rs`) need not keep an older position either.
-        if let Some(record) = txn.record.as_ref().filter(|record| tag == DIRECT_TAG && record.holds_position()) {
+        let Some(record) = txn.record.as_ref().filter(|_| tag == DIRECT_TAG) else { return Ok(state) };
+        if record.holds_position() {
             state.shorten_heads(|head| record.supersedes(head));
             if self.kept.is_none() {
                 state.prune_direct(KEPT_WITH_POSITION);
             }
+        }
+        if self.sink().hooks().is_some_and(|hooks| hooks.has_commit_row()) {
+            state.use_commit_row(txn.txn_id);
         }
         Ok(state)
     }

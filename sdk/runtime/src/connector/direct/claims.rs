@@ -1,18 +1,14 @@
 //! A `ClaimStore` inside the marker, for the job's claims, commit records and head records (`commit/claims/mod.rs`).
 //! A *spooled* transaction is staged in a write-ahead spool, and applied to the sink after the decision.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 use ratified_protocol::ClientName;
 
-use super::{
-    DirectSink,
-    markers::Markers,
-    state::{Changes, State},
-};
+use super::{DirectSink, markers::Markers, state::State};
 use crate::{
-    connector::{ClaimStore, Claims},
+    connector::{ClaimStore, Claims, Key},
     error::SinkError,
 };
 
@@ -21,11 +17,21 @@ const CLAIM: &str = "claim_";
 const COMMIT: &str = "commit_";
 
 pub(super) struct MarkerClaims<S> {
-    pub(super) markers: Arc<Markers<S>>,
-    pub(super) client: ClientName,
+    markers: Arc<Markers<S>>,
+    client: ClientName,
+    /// The marker at the last listing.
+    listed: Mutex<Option<State>>,
 }
 
 impl<S: DirectSink> MarkerClaims<S> {
+    pub(super) fn new(markers: Arc<Markers<S>>, client: ClientName) -> Self {
+        Self { markers, client, listed: Mutex::default() }
+    }
+
+    fn listed(&self) -> MutexGuard<'_, Option<State>> {
+        self.listed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// The stored marker with this process's deferred changes.
     async fn view(&self) -> Result<State, SinkError> {
         let deferred = self.markers.local(&self.client, |local| local.deferred.clone());
@@ -51,21 +57,24 @@ impl<S: DirectSink> MarkerClaims<S> {
             is_deferred
         })
     }
-
-    async fn store(&self, key: &str, value: Option<&[u8]>) -> Result<(), SinkError> {
-        let changes = Changes::from([(key.to_owned(), value.map(<[u8]>::to_vec))]);
-        self.markers.update_if(&self.client, |_| true, |state| state.change_claims(&changes)).await
-    }
 }
 
 #[async_trait]
 impl<S: DirectSink> ClaimStore for MarkerClaims<S> {
     async fn list(&self) -> Result<Vec<String>, SinkError> {
-        Ok(self.view().await?.claim_keys())
+        let state = self.view().await?;
+        Ok(self.listed().insert(state).claim_keys())
     }
 
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, SinkError> {
-        self.view().await?.claim(key)
+        let present = self.view().await?;
+        // A job can commit faster than a reader lists its records and reads them, so the listing supplies their values.
+        let has_moved_on =
+            |listed: &&State| listed.id == present.id && listed.last_direct_commit() < present.last_direct_commit();
+        let has_position = matches!(Key::parse(key), Some(Key::Commit(_) | Key::Head(_)));
+        let listed = self.listed();
+        let listed = listed.as_ref().filter(has_moved_on).filter(|listed| has_position && listed.has_claim(key));
+        listed.unwrap_or(&present).claim(key)
     }
 
     async fn put(&self, key: &str, value: &[u8]) -> Result<(), SinkError> {
@@ -76,7 +85,7 @@ impl<S: DirectSink> ClaimStore for MarkerClaims<S> {
         if self.try_defer(key, Some(value)) {
             return Ok(());
         }
-        let stored = self.store(key, Some(value)).await;
+        let stored = self.markers.store(&self.client, key, Some(value)).await;
         // A job takes its claim before it calls `fence`, and a frozen owner may hold the lock.
         if (is_claim || Claims::is_decision(key)) && matches!(stored, Err(SinkError::Retry { .. })) {
             self.markers.sink.evict(self.client.as_str()).await?; // Ends the earlier owners' open transactions.
@@ -88,7 +97,7 @@ impl<S: DirectSink> ClaimStore for MarkerClaims<S> {
         if self.try_defer(key, None) || !self.view().await?.has_claim(key) {
             return Ok(());
         }
-        self.store(key, None).await
+        self.markers.store(&self.client, key, None).await
     }
 
     async fn forget_commits(&self) -> Result<(), SinkError> {

@@ -153,6 +153,6 @@ impl<S: DirectSink> SinkCommitter for DirectCommitter<S> {
     }
 
     fn claims(&self, client: &ClientName) -> Vec<Claims> {
-        vec![Claims::new(self.0.place(), MarkerClaims { markers: self.0.markers.clone(), client: client.clone() })]
+        vec![Claims::new(self.0.place(), MarkerClaims::new(self.0.markers.clone(), client.clone()))]
     }
 }

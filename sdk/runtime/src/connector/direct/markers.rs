@@ -14,9 +14,13 @@ use uuid::Uuid;
 
 use super::{
     DirectSink, Marker, Positions,
+    rows::{MarkerRows, Stored},
     state::{Changes, State},
 };
-use crate::error::SinkError;
+use crate::{
+    connector::{Key, commit_row::CommitRow},
+    error::SinkError,
+};
 
 /// What the value of a marker says about its client's output.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -38,10 +42,12 @@ pub struct MarkerSummary {
 /// Conflicts in a row before the caller's own retry policy takes over.
 pub(super) const MAX_CONFLICTS: usize = 8;
 
-/// A marker as stored, which the next compare-and-set must name exactly, and its decoded form.
-pub(super) struct Stored {
-    pub(super) text: String,
-    pub(super) state: State,
+/// What a change of a marker depends on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Touches {
+    Commits,
+    /// It is independent of the last commit, and so of a commit row.
+    OnlyBase,
 }
 
 /// What this process knows about a client.
@@ -82,9 +88,9 @@ impl<S: DirectSink> Markers<S> {
 
     pub(super) async fn read(&self, client: &ClientName) -> Result<Option<Stored>, SinkError> {
         let Some(text) = self.sink.marker(client.as_str()).await? else { return Ok(None) };
-        let state = State::decode(client.as_str(), &text)?;
-        self.local(client, |local| local.marker_id = Some(state.id));
-        Ok(Some(Stored { state, text }))
+        let stored = Stored::decode(client.as_str(), text)?;
+        self.local(client, |local| local.marker_id = Some(stored.state.id));
+        Ok(Some(stored))
     }
 
     pub(super) async fn remove_if_empty(self: Arc<Self>, client: ClientName) -> Result<(), SinkError> {
@@ -104,7 +110,8 @@ impl<S: DirectSink> Markers<S> {
             Some(stored) => stored,
             None => self.create(client).await?,
         };
-        if !self.is_validated.load(Ordering::SeqCst) {
+        // Only built-in sinks have a commit row, and each conflict on one leaves an error in the server's log.
+        if !stored.state.has_commit_row() && !self.is_validated.load(Ordering::SeqCst) {
             self.validate(client, &stored.text).await?;
             self.is_validated.store(true, Ordering::SeqCst);
         }
@@ -164,18 +171,18 @@ impl<S: DirectSink> Markers<S> {
         &self,
         client: &ClientName,
         transaction: S::Transaction,
-        previous: &str,
+        previous: &Stored,
         mut next: State,
         positions: Option<&Positions>,
     ) -> Result<(), SinkError> {
         let deferred = self.local(client, |local| local.deferred.clone());
         next.change_claims(&deferred);
-        let value = next.revise()?; // Draws a new revision id, so that every write changes the marker.
-        let marker = Marker { key: client.as_str(), previous: Some(previous), value: &value, positions };
+        let next = previous.followed_by(next)?; // It has a new revision, so that every write changes the marker.
+        let marker = Marker { key: client.as_str(), previous: Some(&previous.text), value: &next.text, positions };
         self.sink.commit(transaction, marker).await?;
         self.local(client, |local| {
             local.deferred.retain(|key, value| deferred.get(key) != Some(value));
-            local.written = Some(Stored { text: value, state: next });
+            local.written = Some(next);
         });
         Ok(())
     }
@@ -184,26 +191,66 @@ impl<S: DirectSink> Markers<S> {
     pub(super) async fn update_if(
         &self,
         client: &ClientName,
-        is_needed: impl Fn(&State) -> bool + Send,
-        change: impl Fn(&mut State) + Send,
+        is_needed: impl Fn(&State) -> bool + Send + Sync,
+        change: impl Fn(&mut State) + Send + Sync,
+    ) -> Result<(), SinkError> {
+        self.update(client, Touches::Commits, is_needed, change).await
+    }
+
+    /// Stores or removes one of the job's records.
+    pub(super) async fn store(&self, client: &ClientName, key: &str, value: Option<&[u8]>) -> Result<(), SinkError> {
+        let changes = Changes::from([(key.to_owned(), value.map(<[u8]>::to_vec))]);
+        let touches = if Key::parse(key).and_then(Key::txn).is_some() { Touches::Commits } else { Touches::OnlyBase };
+        self.update(client, touches, |_| true, |state| state.change_claims(&changes)).await
+    }
+
+    async fn update(
+        &self,
+        client: &ClientName,
+        touches: Touches,
+        is_needed: impl Fn(&State) -> bool + Send + Sync,
+        change: impl Fn(&mut State) + Send + Sync,
     ) -> Result<(), SinkError> {
         let _writing = self.writing.lock().await;
         let mut stored = self.read_or_create(client).await?;
         let mut conflicts = 0;
-        loop {
-            let Stored { text, mut state } = stored;
-            if !is_needed(&state) {
-                return Ok(());
-            }
-            change(&mut state);
-            let transaction = self.sink.begin(client.as_str()).await?;
-            let Err(error) = self.commit(client, transaction, &text, state, None).await else { return Ok(()) };
-            stored = self.read_or_create(client).await?;
+        while is_needed(&stored.state) {
+            let Err(error) = self.write_change(client, touches, &stored, &change).await else { break };
+            let before = std::mem::replace(&mut stored, self.read_or_create(client).await?);
             conflicts += 1;
             // If the marker is unchanged, the error was no conflict, so another attempt here would not help.
-            if stored.text == text || conflicts == MAX_CONFLICTS {
+            if stored.text == before.text || conflicts == MAX_CONFLICTS {
                 return Err(error);
             }
         }
+        Ok(())
+    }
+
+    async fn write_change(
+        &self,
+        client: &ClientName,
+        touches: Touches,
+        stored: &Stored,
+        change: impl Fn(&mut State),
+    ) -> Result<(), SinkError> {
+        let has_deferred = self.local(client, |local| !local.deferred.is_empty());
+        if touches == Touches::OnlyBase
+            && stored.state.has_commit_row()
+            && !has_deferred
+            && let Some(hooks) = self.sink.hooks()
+        {
+            // An owner may commit more often than a read and a write take, so a takeover cannot compare the row.
+            let previous = MarkerRows::of(&stored.text).base;
+            let mut base = State::decode(client.as_str(), previous)?;
+            change(&mut base);
+            let value = base.revise()?;
+            self.local(client, |local| local.written = None);
+            let marker = Marker::new(client.as_str(), Some(previous), &value);
+            return hooks.replace_base(marker, &CommitRow::of_base(base.revision).to_bytes()).await;
+        }
+        let mut next = stored.state.clone();
+        change(&mut next);
+        let transaction = self.sink.begin(client.as_str()).await?;
+        self.commit(client, transaction, stored, next, None).await
     }
 }

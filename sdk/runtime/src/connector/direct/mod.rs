@@ -77,11 +77,12 @@ mod claims;
 mod committer;
 pub(crate) mod markers;
 pub(crate) mod positions;
+pub(crate) mod rows;
 mod state;
 mod write_ahead;
 pub(crate) mod writer;
 
-use self::markers::MarkerSummary;
+use self::{markers::MarkerSummary, rows::Stored};
 use async_trait::async_trait;
 
 pub use self::{
@@ -120,7 +121,7 @@ impl<'a> Marker<'a> {
 
     /// `None` unless this is the value of a marker.
     pub fn summary_of(value: &str) -> Option<MarkerSummary> {
-        let state: state::State = serde_json::from_str(value).ok()?;
+        let state = Stored::state_in(value)?;
         Some(MarkerSummary {
             id: state.id.as_u128(),
             commits: state.txns(),
@@ -138,7 +139,7 @@ impl<'a> Marker<'a> {
     /// Describes the source position of the newest commit in a marker's value, for an error message. `None` if it has
     /// no commit with a position.
     pub fn position_in(value: &str) -> Option<String> {
-        serde_json::from_str::<state::State>(value).ok()?.position()
+        Stored::state_in(value)?.position()
     }
 
     /// The job's records in the value of a marker, for another kind of sink that takes the job over.
@@ -146,7 +147,7 @@ impl<'a> Marker<'a> {
     /// # Errors
     /// The value is not the marker of this key.
     pub fn records_in(key: &str, value: &str) -> Result<Vec<(String, Vec<u8>)>, SinkError> {
-        let state = state::State::decode(key, value)?;
+        let state = Stored::decode(key, value.to_owned())?.state;
         let record = |key: String| state.claim(&key).map(|value| (key, value.unwrap_or_default()));
         state.claim_keys().into_iter().map(record).collect()
     }

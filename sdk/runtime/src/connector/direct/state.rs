@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use uuid::Uuid;
 
 use crate::{
-    connector::{Head, Key, author::Version},
+    connector::{Head, Key, author::VersionUpTo},
     error::SinkError,
 };
 
@@ -46,7 +46,8 @@ pub(super) type Changes = BTreeMap<String, Option<Vec<u8>>>;
 /// The fields that a commit changes come last, because PostgreSQL does not log the unchanged start of a row.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct State {
-    version: Version<1>,
+    /// 2 if the marker has a commit row (`rows.rs`).
+    version: VersionUpTo<2>,
     key: String,
     /// Identifies the destination, and is shared by its backups and replicas.
     pub(super) id: Uuid,
@@ -55,9 +56,10 @@ pub(super) struct State {
     pub(super) target: Option<String>,
     /// The values are Base64.
     claims: BTreeMap<String, String>,
-    /// Random at each write, so that a value never returns and a late compare-and-set always fails.
+    /// New at each write, so that a value never returns and a late compare-and-set always fails. It is random, or the
+    /// id of the commit in the commit row.
     pub(super) revision: Uuid,
-    /// The greatest pruned id.
+    /// No pruned id is greater.
     pruned: Option<TxnId>,
     /// In the order of their commits.
     #[serde(serialize_with = "pack", deserialize_with = "unpack")]
@@ -67,7 +69,7 @@ pub(super) struct State {
 impl State {
     pub(super) fn new(key: &str) -> Self {
         Self {
-            version: Version,
+            version: VersionUpTo::default(),
             key: key.to_owned(),
             id: Uuid::new_v4(),
             target: None,
@@ -136,6 +138,34 @@ impl State {
             }
             !is_pruned
         });
+    }
+
+    pub(super) fn has_commit_row(&self) -> bool {
+        self.version == VersionUpTo::LATEST
+    }
+
+    pub(super) fn last_direct_commit(&self) -> Option<TxnId> {
+        self.commits.iter().rfind(|commit| commit.tag == DIRECT_TAG).map(|commit| commit.txn)
+    }
+
+    /// Makes this a marker with a commit row. That has one id, `last`, and every earlier one counts as pruned.
+    pub(super) fn use_commit_row(&mut self, last: TxnId) {
+        self.version = VersionUpTo::LATEST;
+        self.commits.retain(|commit| commit.tag != DIRECT_TAG || commit.txn == last);
+        let before = TxnId::try_from(Uuid::from_u128(last.as_uuid().as_u128().saturating_sub(1)));
+        self.pruned = self.pruned.max(Some(before.unwrap_or(last)));
+    }
+
+    /// The state that a commit row means on this base: its commit, whose record has this value, replaces the base's.
+    pub(super) fn after_direct_commit(&self, txn: TxnId, value: Vec<u8>) -> Self {
+        let replaced = self.last_direct_commit().into_iter().flat_map(|old| [Key::Commit(old), Key::Done(old)]);
+        let added = [(Key::Commit(txn), Some(value)), (Key::Done(txn), Some(Vec::new()))];
+        let changes = replaced.map(|key| (key, None)).chain(added).map(|(key, value)| (key.to_string(), value));
+        let mut state = Self { revision: txn.as_uuid(), ..self.clone() };
+        state.change_claims(&changes.collect());
+        state.commits.push(Commit::direct(txn));
+        state.use_commit_row(txn);
+        state
     }
 
     /// Removes the commit from each superseded head, where it would double the marker's size after a restart. A reader

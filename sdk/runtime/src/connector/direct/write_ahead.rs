@@ -5,7 +5,8 @@ use uuid::Uuid;
 
 use super::{
     Direct, DirectHandle, DirectSink,
-    markers::{MAX_CONFLICTS, Stored},
+    markers::MAX_CONFLICTS,
+    rows::Stored,
     state::{Commit, Proof},
 };
 use crate::{
@@ -196,7 +197,7 @@ impl<S: DirectSink> Direct<S> {
     async fn apply_onto(&self, txn: &TxnContext, stored: &Stored, spooled: Spooled) -> Result<(), SinkError> {
         let next = self.with_commit(txn, stored.state.clone(), spooled.tag).await?;
         let transaction = self.replay(txn, spooled).await?;
-        self.markers.commit(&txn.client, transaction, &stored.text, next, None).await
+        self.markers.commit(&txn.client, transaction, stored, next, None).await
     }
 
     fn check_applicable(&self, txn: &TxnContext, stored: &Stored, commit: Commit) -> Result<(), SinkError> {

@@ -13,10 +13,7 @@ use async_trait::async_trait;
 use ratified_protocol::{ClientName, TxnId};
 
 use super::{
-    Direct, DirectHandle, DirectSink,
-    adapter::Mode,
-    markers::{Markers, Stored},
-    state::DIRECT_TAG,
+    Direct, DirectHandle, DirectSink, adapter::Mode, markers::Markers, rows::Stored, state::DIRECT_TAG,
     write_ahead::Spooling,
 };
 use crate::{
@@ -249,12 +246,12 @@ impl<S: DirectSink> SinkWriter for DirectWriter<S> {
             return Err(SinkError::unusable(format!("{} is not a prepared direct transaction", txn.txn_id)));
         };
         let DestinationTxn { transaction, base, deferral } = prepared;
-        let mut next = self.adapter.with_commit(txn, base.state, DIRECT_TAG).await?;
+        let mut next = self.adapter.with_commit(txn, base.state.clone(), DIRECT_TAG).await?;
         if let Some(record) = &txn.record {
             next.change_claims(&record.changes().into_iter().collect());
         }
         let positions = txn.positions.as_deref();
-        let committed = self.adapter.markers.commit(&txn.client, transaction, &base.text, next, positions).await;
+        let committed = self.adapter.markers.commit(&txn.client, transaction, &base, next, positions).await;
         // Dropping this earlier would discard the deferred changes that the commit must include.
         drop(deferral);
         committed

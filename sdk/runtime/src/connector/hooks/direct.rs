@@ -6,7 +6,7 @@ use async_trait::async_trait;
 
 use super::JoiningLetters;
 use crate::{
-    connector::direct::{CommittedPosition, DirectSink},
+    connector::direct::{CommittedPosition, DirectSink, Marker},
     error::SinkError,
 };
 
@@ -41,6 +41,22 @@ pub trait DirectHooks: DirectSink {
     async fn begin_if_unchanged(&self, key: &str, marker: &str, target_id: Option<&str>) -> Option<Self::Transaction> {
         let _ = (key, marker, target_id);
         None
+    }
+
+    /// Whether the sink stores the two [parts](crate::spi::MarkerRows) of a marker as separate rows, and implements
+    /// [`replace_base`](Self::replace_base). A job's first direct commit then gives its marker a
+    /// [commit row](crate::spi::commit_row). Default: `false`.
+    fn has_commit_row(&self) -> bool {
+        false
+    }
+
+    /// Replaces a marker's base by compare-and-set. The same transaction overwrites the start of its commit row with
+    /// `token`, whatever that row holds.
+    ///
+    /// # Errors
+    /// As for [`commit`](DirectSink::commit).
+    async fn replace_base(&self, _base: Marker<'_>, _token: &[u8]) -> Result<(), SinkError> {
+        Err(SinkError::unusable(format!("{} has a marker with a commit row, but cannot store one", self.destination())))
     }
 
     /// Reports the position from which a deciding transaction continues, before its first write. It is called only if
