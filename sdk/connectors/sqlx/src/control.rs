@@ -1,12 +1,16 @@
-//! The sink's own statements outside the handler's transaction: setup, markers and eviction.
+//! The sink's own statements outside the handler's transaction: setup and eviction.
 
 use std::sync::{
     Arc, Mutex, OnceLock, Weak,
     atomic::{AtomicBool, Ordering::Relaxed},
 };
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use ratified_runtime::{ClientName, SinkError, direct::Marker, spi::JobContext};
+use ratified_runtime::{
+    ClientName, SinkError,
+    direct::Marker,
+    spi::{JobContext, commit_row},
+};
 use tokio::{sync::OnceCell, time::Instant};
 
 use crate::{
@@ -121,10 +125,6 @@ impl<D: Driver> Control<D> {
             Kind::Temporary | Kind::ReadOnly => SinkError::indeterminate(message),
             _ => SinkError::unusable(message),
         }
-    }
-
-    pub(crate) fn commit_failed(&self, failure: Failure, marker: Marker<'_>) -> SinkError {
-        if failure.is_conflict { marker.conflict() } else { self.failed(failure) }
     }
 
     pub(crate) async fn connect(&self) -> Result<Connection<D>, SinkError> {
@@ -255,52 +255,6 @@ impl<D: Driver> Control<D> {
         self.run(&no_change).await.map(drop)
     }
 
-    pub(crate) async fn marker(&self, name: &str) -> Result<Option<String>, SinkError> {
-        let Some(Tables { schema, .. }) = self.existing_tables().await? else {
-            // A copy with the wrong database must fail here, before it fences the running one.
-            return self.checked_table().await.map(|_| None);
-        };
-        self.marker_in(schema, name).await
-    }
-
-    pub(crate) async fn marker_in(&self, schema: &str, name: &str) -> Result<Option<String>, SinkError> {
-        let markers = qualified::<D::Dialect>(schema, MARKERS);
-        let query =
-            format!("SELECT {} FROM {markers} WHERE name = {}", D::Dialect::TEXT_VALUE, text::<D::Dialect>(name));
-        Ok(self.run(&query).await?.0.pop())
-    }
-
-    /// The compare-and-set, which affects one row or none.
-    pub(crate) async fn change(&self, name: &str, previous: Option<&str>, value: &str) -> Result<String, SinkError> {
-        let markers = &self.tables().await?.markers;
-        let name = text::<D::Dialect>(name);
-        let value = D::Dialect::bytes(value.as_bytes());
-        Ok(match previous.map(|previous| D::Dialect::bytes(previous.as_bytes())) {
-            None => D::Dialect::insert_if_absent(markers, &format!("{name}, {value}")),
-            Some(previous) => {
-                format!("UPDATE {markers} SET value = {value} WHERE name = {name} AND value = {previous}")
-            }
-        })
-    }
-
-    pub(crate) async fn commit_alone(&self, change: &str, marker: Marker<'_>) -> Result<(), SinkError> {
-        if !D::QUERIES_SEVERAL {
-            // This driver would hold the marker's lock between two requests to read the count, so a conflict fails the
-            // statement instead. The server then logs each conflict.
-            let mut connection = self.connect().await?;
-            let sql = format!("{}; {}; COMMIT", D::Dialect::begin_control(), D::Dialect::required(change));
-            connection.execute(&sql).await.map_err(|failure| self.commit_failed(failure, marker))?;
-            connection.release();
-            return Ok(());
-        }
-        if self.run(&D::Dialect::counted(change)).await?.0 == ["1"] { Ok(()) } else { Err(marker.conflict()) }
-    }
-
-    pub(crate) async fn remove_marker(&self, name: &str) -> Result<(), SinkError> {
-        let Some(Tables { markers, .. }) = self.existing_tables().await? else { return Ok(()) };
-        self.run(&format!("DELETE FROM {markers} WHERE name = {}", text::<D::Dialect>(name))).await.map(drop)
-    }
-
     /// The same under every address of the server. Tenants with equally named tables differ by their schemas.
     pub(crate) async fn system_id(self: Arc<Self>) -> Result<Option<String>, SinkError> {
         let schema = &self.home().await?.table_schema;
@@ -371,9 +325,12 @@ impl<D: Driver> Control<D> {
         let Some(find) = D::Dialect::other_records(client.as_str()) else { return Ok(Vec::new()) };
         let mut records = Vec::new();
         for query in self.run(&find).await?.0 {
+            let mut stored = BTreeMap::new();
             for [key, value] in self.run(&query).await?.rows() {
-                records.push((key, from_base64(&value)?));
+                stored.insert(key, from_base64(&value)?);
             }
+            commit_row::resolve(&mut stored)?;
+            records.extend(stored);
         }
         Ok(records)
     }

@@ -21,6 +21,7 @@ use crate::{
     failure::{Failure, Origin, without_record},
     handler::{Function, LeftOut},
     joining::Joining,
+    marker_rows::unchanged,
     pool_use::WRITES_THROUGH_POOL,
     statements::{Expected, Kind, Scope, Statements as _, text},
     transaction::{Checks, DEFAULT_TIMEOUT, Open, Prologue, SHARED_TEMPORARY_TABLE},
@@ -259,7 +260,7 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
             // The table must be recognizable from the job's first position on, even before any output.
             self.control.table_token().await?;
         }
-        if is_main_client && transaction.open.is_none() {
+        if transaction.open.is_none() {
             // If other control tables may have an earlier position of the job, this marks that as possibly outdated.
             self.control.note_move(&transaction.name).await?;
         }
@@ -281,10 +282,9 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
         if let Some((letters, open)) = letters.zip(transaction.open.as_mut()) {
             letters.write(open).await?;
         }
-        let change = self.control.change(&transaction.name, marker.previous, marker.value).await?;
         let result = match transaction.open {
-            Some(open) => open.commit(&objects, &change, marker).await,
-            None => self.control.commit_alone(&change, marker).await,
+            Some(open) => open.commit(&objects, &transaction.name, marker).await,
+            None => self.control.commit_alone(&transaction.name, marker).await,
         };
         self.after_commit.finish(notifications, marker, result.is_ok());
         result
@@ -341,10 +341,19 @@ impl<D: Driver, R: Send + Sync + 'static> DirectHooks for SqlSink<D, R> {
         let mut transaction = self.begin_deciding(key).await.ok()?;
         let scope = self.scope(&transaction.name).await.ok()?;
         let checks = self.checks(transaction.attachments.is_some()).await.ok()?;
-        let name = text::<D::Dialect>(&transaction.name);
-        let expected = Expected { same_table, name, marker: D::Dialect::bytes(marker.as_bytes()), role };
+        let expected = Expected { same_table, rows: unchanged::<D::Dialect>(&transaction.name, marker), role };
         transaction.open = Some(Open::begin(self.control.clone(), scope, checks, turn, Some(expected)).await.ok()?);
         Some(transaction)
+    }
+
+    fn has_commit_row(&self) -> bool {
+        true
+    }
+
+    async fn replace_base(&self, base: Marker<'_>, token: &[u8]) -> Result<(), SinkError> {
+        let name = self.control.marker_name(base.key);
+        self.control.note_move(&name).await?;
+        self.control.replace_base(&name, base, token).await
     }
 
     fn begins_at(&self, transaction: &mut SqlTransaction<D>, position: &CommittedPosition) {

@@ -173,6 +173,9 @@ impl<D: Driver> Control<D> {
     /// Marks the position in the control tables that the job leaves as possibly outdated. The sink's `commit` calls
     /// this whenever the job commits a position without output.
     pub(crate) async fn note_move(&self, job: &str) -> Result<(), SinkError> {
+        if self.job().is_none_or(|own| own.name.as_str() != job) {
+            return Ok(()); // The marker is that of a standby, a command or dead letters.
+        }
         let Some(schema) = &self.home().await?.doubtful else { return Ok(()) };
         let row = format!("{}, ''", text::<D::Dialect>(&format!("{MOVED}{job}")));
         match self.run(&D::Dialect::insert_if_absent(&qualified::<D::Dialect>(schema, MARKERS), &row)).await {

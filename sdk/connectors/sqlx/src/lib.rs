@@ -27,6 +27,7 @@ mod invalidation;
 mod joining;
 mod lease;
 mod letters;
+mod marker_rows;
 mod mysql;
 mod on_begin;
 mod pipelined;

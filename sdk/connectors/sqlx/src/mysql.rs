@@ -131,8 +131,16 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
         format!("{change}; {}", fail_unless("ROW_COUNT() = 1"))
     }
 
-    fn replace_unread(_: &str, _: &str, _: &str, _: &str) -> Option<String> {
+    fn replace_unread(_: &str, _: &str, _: &[u8], _: &[u8]) -> Option<String> {
         None
+    }
+
+    fn upsert(table: &str, name: &str, value: &str) -> String {
+        format!("INSERT INTO {table} VALUES ({name}, {value}) ON DUPLICATE KEY UPDATE value = {value}")
+    }
+
+    fn overwrite_start(bytes: &[u8]) -> String {
+        format!("CONCAT({}, SUBSTRING(value, {}))", Self::bytes(bytes), bytes.len() + 1)
     }
 
     fn find_table(name: &str) -> String {
@@ -212,10 +220,14 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
     }
 
     /// Inside the transaction, the check would fix its snapshot before the handler has taken any lock.
-    fn begin_if(scope: &Scope, Expected { same_table, name, marker, .. }: &Expected) -> String {
-        let markers = &scope.markers;
-        let condition =
-            format!("{same_table} AND EXISTS (SELECT 1 FROM {markers} WHERE name = {name} AND value = {marker})");
+    fn begin_if(scope: &Scope, expected: &Expected) -> String {
+        let condition = format!(
+            "{} AND {} = (SELECT COUNT(*) FROM {} WHERE {})",
+            expected.same_table,
+            expected.rows.len(),
+            scope.markers,
+            expected.is_marker_row()
+        );
         format!("{}; COMMIT; {}", fail_unless(&condition), Self::begin(scope))
     }
 

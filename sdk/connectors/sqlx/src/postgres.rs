@@ -43,8 +43,8 @@ fn chain(scope: &Scope) -> String {
 }
 
 impl Statements for Postgres {
-    /// Each commit replaces a marker of about 3 kB. The options keep it out of TOAST, and leave space for the next
-    /// version on its page. The WAL then gets only the part that differs.
+    /// The options leave space for a row's next version on its page, and keep a marker of about 3 kB out of TOAST. The
+    /// WAL then gets only the part that differs.
     const CONTROL_TABLES: &'static str = "\
 CREATE TABLE IF NOT EXISTS ratified_sqlx_markers (name text PRIMARY KEY, value bytea NOT NULL) WITH (fillfactor = 50, \
   toast_tuple_target = 4000);
@@ -108,7 +108,7 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
         (Vec::new(), text::<Self>(value))
     }
 
-    /// Each commit sends its marker three times. As plain text, that is shorter and needs no decoding.
+    /// A marker is plain text, which is shorter than Base64 and needs no decoding.
     fn bytes(value: &[u8]) -> String {
         let is_plain = |text: &&str| text.bytes().all(|byte| byte.is_ascii_graphic() && !matches!(byte, b'\'' | b'\\'));
         match str::from_utf8(value).ok().filter(is_plain) {
@@ -134,14 +134,22 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
     }
 
     /// The search for a conflicting key takes no predicate lock. A missing row is inserted empty, and so fails.
-    fn replace_unread(table: &str, name: &str, previous: &str, value: &str) -> Option<String> {
-        let [previous, value] = [previous, value].map(|text| Self::bytes(text.as_bytes()));
+    fn replace_unread(table: &str, name: &str, previous: &[u8], value: &[u8]) -> Option<String> {
+        let [previous, value] = [previous, value].map(Self::bytes);
         Some(format!(
             "WITH changed AS (INSERT INTO {table} AS marker VALUES ({}, '') ON CONFLICT (name) DO UPDATE SET value = \
              {value} WHERE marker.value = {previous} RETURNING octet_length(value) AS size) SELECT (1 / \
              count(*))::text FROM changed WHERE size > 0",
             text::<Self>(name)
         ))
+    }
+
+    fn upsert(table: &str, name: &str, value: &str) -> String {
+        format!("INSERT INTO {table} VALUES ({name}, {value}) ON CONFLICT (name) DO UPDATE SET value = excluded.value")
+    }
+
+    fn overwrite_start(bytes: &[u8]) -> String {
+        format!("overlay(value PLACING {} FROM 1)", Self::bytes(bytes))
     }
 
     fn find_table(name: &str) -> String {
@@ -198,15 +206,18 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
         format!("SELECT 'escaped' FROM {} WHERE name = {}; {}", scope.markers, scope.escaped, chain(scope))
     }
 
-    /// One scan finds the marker, and fails the check if it also finds the `escaped` row.
-    fn begin_if(scope: &Scope, Expected { same_table, name, marker, role }: &Expected) -> String {
+    /// One scan finds the marker's rows, and fails the check if it also finds the `escaped` row.
+    fn begin_if(scope: &Scope, expected: &Expected) -> String {
+        let Expected { same_table, rows, role } = expected;
+        let names: Vec<_> = rows.iter().map(|(name, _)| name.as_str()).chain([scope.escaped.as_str()]).collect();
         let check = format!(
-            "SELECT 1 / (coalesce(bool_and(name = {name} AND value = {marker}), false) AND {same_table} AND ({}) = \
-             {})::int FROM {} WHERE name IN ({name}, {})",
+            "SELECT 1 / (count(*) = {} AND bool_and({}) AND {same_table} AND ({}) = {})::int FROM {} WHERE name IN ({})",
+            rows.len(),
+            expected.is_marker_row(),
             Self::ROLE,
             text::<Self>(role),
             scope.markers,
-            scope.escaped
+            names.join(", ")
         );
         format!("{}; {check}; {}", Self::begin(scope), chain(scope))
     }

@@ -110,12 +110,21 @@ pub struct Scope {
 pub struct Expected {
     /// A condition that holds unless the table was recreated.
     pub same_table: String,
-    /// The marker's name, as an expression.
-    pub name: String,
-    /// Its value, as an expression.
-    pub marker: String,
+    /// The names of the marker's rows and their values, as expressions. A row without a value may have any.
+    pub rows: Vec<(String, Option<String>)>,
     /// The result of [`Statements::ROLE`].
     pub role: String,
+}
+
+impl Expected {
+    /// A condition that holds for the marker's rows, if they are unchanged.
+    pub(crate) fn is_marker_row(&self) -> String {
+        let condition = |(name, value): &(String, Option<String>)| match value {
+            Some(value) => format!("name = {name} AND value = {value}"),
+            None => format!("name = {name}"),
+        };
+        self.rows.iter().map(condition).collect::<Vec<_>>().join(" OR ")
+    }
 }
 
 pub trait Statements: 'static {
@@ -169,7 +178,11 @@ pub trait Statements: 'static {
     fn required(change: &str) -> String;
     /// Replaces a row's value, and fails like `required` unless it was `previous`. `None` if an UPDATE does that
     /// without making the transaction depend on other rows.
-    fn replace_unread(table: &str, name: &str, previous: &str, value: &str) -> Option<String>;
+    fn replace_unread(table: &str, name: &str, previous: &[u8], value: &[u8]) -> Option<String>;
+    /// Sets the value of a row, whether it exists or not. Both are expressions.
+    fn upsert(table: &str, name: &str, value: &str) -> String;
+    /// An expression for the column `value` with these bytes at its start.
+    fn overwrite_start(bytes: &[u8]) -> String;
 
     /// Returns the table's quoted name, and then its storage engine if that has no transactions.
     fn find_table(name: &str) -> String;

@@ -9,7 +9,7 @@ use tokio::sync::{Mutex, MutexGuard};
 
 use super::{
     claims::ClaimRows,
-    commit,
+    commit, commit_row,
     config::{PostgresStep, Settings},
     connect::{COMMITTER, Connected},
     control, direct,
@@ -209,7 +209,9 @@ impl SinkCommitter for PostgresCommitter {
         // The tables that had rows at that commit, and have since been dropped, renamed or hidden in the search path.
         let replaced = identity::replaced_since(&lease.connected, settings, txn).await?;
         // `marker` is a newer transaction if this one's was pruned. A later connection must still have it.
-        lease.seen().found(&txn.client, marker);
+        if let Some(marker) = marker {
+            lease.seen().found(&txn.client, marker);
+        }
         lease.release();
         // A job drops the handle to waive this check: an operator has accepted a loss, or the output has moved.
         if handle.is_some() { identity::check(replaced, settings, txn).await } else { Ok(()) }
@@ -221,6 +223,7 @@ impl SinkCommitter for PostgresCommitter {
         let lease = self.lease().await?;
         self.settings.step(PostgresStep::Fence);
         Owners::of(lease.session(), &self.settings, client).fence(epoch).await?;
+        commit_row::fold(lease.session(), &self.settings, client, None).await?;
         // A new owner may start on a restored dump. Its tables have new OIDs, which must be recorded to guard them.
         identity::renew(&lease.connected, &self.settings, client).await?;
         lease.release();

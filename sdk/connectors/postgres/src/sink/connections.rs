@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     commit,
+    commit_row::{self, OwnRow},
     config::Settings,
     connect::{Connected, WRITER},
     copy::Connection,
@@ -38,14 +39,30 @@ pub(super) struct Connections {
     last_staged: Option<TxnId>,
     /// The server may still have a transaction whose connection was lost, and with it the lock on the commit record.
     may_have_stray: bool,
+    row: RowState,
     pruner: Pruner,
+}
+
+/// What a writer knows about its client's commit row.
+enum RowState {
+    Unknown,
+    Absent,
+    Own(Arc<OwnRow>),
 }
 
 impl Connections {
     /// `connected` is the connection that the writer was opened on.
     pub(super) fn new(settings: Arc<Settings>, pool: Arc<Pool>, connected: Connected) -> Self {
         pool.put(connected);
-        Self { settings, pool, marked: None, last_staged: None, may_have_stray: false, pruner: Pruner::default() }
+        Self {
+            settings,
+            pool,
+            marked: None,
+            last_staged: None,
+            may_have_stray: false,
+            row: RowState::Unknown,
+            pruner: Pruner::default(),
+        }
     }
 
     /// Rolls back a direct transaction that was never decided.
@@ -60,7 +77,19 @@ impl Connections {
             fence::await_own(&connected.session, &self.settings, txn).await?;
             self.may_have_stray = false;
         }
-        Ok(Connection::new(connected))
+        let Some(record) = txn.record.as_ref().filter(|_| self.settings.is_direct) else {
+            return Ok(Connection::new(connected, None));
+        };
+        match &self.row {
+            RowState::Own(own) if record.replaces_only(own.last_commit()) => {
+                return Ok(Connection::new(connected, Some(own.clone())));
+            }
+            RowState::Absent => {}
+            // A full commit checks the stored records, so they must be the current ones.
+            _ => commit_row::fold(&connected.session, &self.settings, &txn.client, Some(record.claim())).await?,
+        }
+        self.row = RowState::Absent;
+        Ok(Connection::new(connected, None))
     }
 
     /// Waits until the writer's last staged transaction is visible. The runtime has normally waited already, but a
@@ -90,6 +119,7 @@ impl Connections {
     pub(super) fn not_begun(&mut self, txn: &TxnContext, error: SinkError) -> SinkError {
         // No `COMMIT` was sent, and the caller drops the connection, so nothing of the transaction can commit. A
         // temporary error is thus determinate. The next `take` frees a commit record that is still locked.
+        self.row = RowState::Unknown;
         match error {
             SinkError::Retry { certainty, .. } if txn.record.is_some() => {
                 self.may_have_stray |= certainty == Certainty::Indeterminate;
@@ -129,10 +159,13 @@ impl Connections {
     pub(super) async fn decide(&mut self, txn: &TxnContext) -> Result<(), SinkError> {
         let (conn, watch) = self.marked.take().ok_or_else(|| direct::not_marked(txn))?;
         drop(watch);
-        direct::decide(conn.session(), &self.settings, txn).await?;
+        self.row = RowState::Unknown;
+        let own = direct::decide(&conn, &self.settings, txn).await?;
+        let has_marker = own.as_ref().is_none_or(OwnRow::is_base);
+        self.row = own.map_or(RowState::Absent, |own| RowState::Own(Arc::new(own)));
         self.settings.stall_extension_ms.store(0, Relaxed); // Resets the watch's timeout, which stalls raise.
         // With a commit record, the committer returns early and prunes nothing.
-        if txn.record.is_some() {
+        if txn.record.is_some() && has_marker {
             self.pruner.after_commit(conn.session(), &self.settings, txn).await;
         }
         self.release(conn);

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     future::poll_fn,
     pin::Pin,
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
     task::Poll,
 };
 
@@ -23,6 +23,7 @@ use tokio_postgres::{
 use super::{
     binary::Array,
     columns::list,
+    commit_row::{self, OwnRow},
     config::Settings,
     connect::Connected,
     direct,
@@ -40,6 +41,8 @@ pub(super) struct InFlight(Mutex<MaybeDone<BoxFuture<'static, Result<u64, Error>
 /// The connection of one transaction.
 pub(super) struct Connection {
     pub(super) connected: Connected,
+    /// Set if the transaction follows the writer's own commit row, and so needs neither a lock nor a marker.
+    pub(super) own_row: Option<Arc<OwnRow>>,
     statements: BTreeMap<String, Statement>,
     /// Statements to pipeline ahead of the next COPY, which saves their round trip.
     queued: Option<String>,
@@ -47,8 +50,8 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(connected: Connected) -> Self {
-        Self { connected, statements: BTreeMap::new(), queued: None, copying: None }
+    pub(super) fn new(connected: Connected, own_row: Option<Arc<OwnRow>>) -> Self {
+        Self { connected, own_row, statements: BTreeMap::new(), queued: None, copying: None }
     }
 
     pub(super) fn session(&self) -> &Session {
@@ -67,8 +70,12 @@ impl Connection {
 
     async fn check_owner(&self, settings: &Settings, txn: &TxnContext) -> Result<Method, SinkError> {
         if let Some(record) = &txn.record {
-            // `hold` locks and checks the job's claim. The *origin* identifies the marker table, to detect a restore.
-            return Ok(Method::Direct { origin: record::hold(&self.connected, settings, txn, record).await? });
+            // Both check the job's claim and last commit. The *origin* identifies the marker table, to detect a restore.
+            let origin = match &self.own_row {
+                Some(own) => commit_row::check(&self.connected, settings, txn, record, own).await?,
+                None => record::hold(&self.connected, settings, txn, record).await?,
+            };
+            return Ok(Method::Direct { origin });
         }
         let owned = Owners::of(self.session(), settings, &txn.client).check(txn.epoch);
         if !settings.is_direct {

@@ -1,12 +1,15 @@
-//! Direct commit: rows and marker share an ordinary transaction, whose `COMMIT` is the job's decision.
+//! Direct commit: the rows share an ordinary transaction with their marker or their [commit row](super::commit_row).
+//! Its `COMMIT` is the job's decision.
 
-use futures_util::future::{OptionFuture, join, join3};
+use futures_util::future::{OptionFuture, join, join3, join4};
 use ratified_protocol::Outcome;
 use ratified_runtime::{Committed, SinkError, TxnContext};
 
 use super::{
+    commit_row::{self, OwnRow},
     config::{PostgresStep, Settings},
     connect::Connected,
+    copy::Connection,
     fence,
     identity::FilledTables,
     markers, pruning, record,
@@ -35,11 +38,11 @@ pub(super) async fn has_row_security(session: &Session, settings: &Settings) -> 
     Ok(session.query_opt("check the target tables for row security", query, &[&names]).await?.is_some())
 }
 
-/// Checks deferred constraints and adds the marker, so that only an outage can fail the commit. It can be repeated
+/// Checks deferred constraints and adds any marker, so that no row can fail the commit. It can be repeated
 /// after more rows. `filled` names the tables that the client has written rows to, and is `None` if they are already
 /// recorded. Sends its requests when first polled.
 pub(super) async fn mark<E: From<Failure>>(
-    connected: &Connected,
+    Connection { connected, own_row, .. }: &Connection,
     settings: &Settings,
     txn: &TxnContext,
     filled: Option<&FilledTables>,
@@ -48,24 +51,50 @@ pub(super) async fn mark<E: From<Failure>>(
     settings.step(PostgresStep::Prepare); // Notifies an observer, if one is set.
     let (checked, marked, recorded) = join3(
         connected.session.run("check deferred constraints", "SET CONSTRAINTS ALL IMMEDIATE"),
-        markers::write_if_absent(&connected.session, settings, txn),
+        OptionFuture::from(own_row.is_none().then(|| markers::write_if_absent(&connected.session, settings, txn))),
         OptionFuture::from(filled.map(|filled| filled.record(connected, settings, txn))),
     )
     .await;
     checked.map_err(classify)?;
-    marked?;
+    marked.transpose()?;
     recorded.transpose()?;
     Ok(())
 }
 
-pub(super) async fn decide(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), SinkError> {
+/// Replaces the commit row or the records, and commits, in one round trip. Returns the commit row that it leaves.
+pub(super) async fn decide(
+    conn: &Connection,
+    settings: &Settings,
+    txn: &TxnContext,
+) -> Result<Option<OwnRow>, SinkError> {
     settings.step(PostgresStep::Commit);
+    let session = conn.session();
     // In a failed transaction, COMMIT alone would roll back without an error.
     let commit = session.end("commit", "SELECT 'decide'; COMMIT");
-    let (replaced, committed) = join(record::replace(session, settings, txn), commit).await;
-    replaced.and(committed)?;
+    let own = txn.record.as_deref().zip(conn.own_row.as_deref());
+    let left = if let Some((record, own)) = own
+        && let Some(next) = own.next(txn.txn_id, record)
+    {
+        let (replaced, committed) =
+            join(commit_row::replace(session, settings, txn, record, [own, &next]), commit).await;
+        replaced?;
+        committed?;
+        Some(next)
+    } else {
+        // A transaction that began with a commit row has no marker yet.
+        let fold =
+            OptionFuture::from(own.map(|(record, own)| commit_row::fold_own(session, settings, txn, record, own)));
+        let mark = OptionFuture::from(own.map(|_| markers::write(session, settings, txn)));
+        let (folded, marked, replaced, committed) =
+            join4(fold, mark, record::replace(session, settings, txn), commit).await;
+        folded.transpose()?;
+        marked.transpose()?;
+        let left = replaced?;
+        committed?;
+        left
+    };
     settings.step(PostgresStep::Committed);
-    Ok(())
+    Ok(left)
 }
 
 pub(super) fn not_marked(txn: &TxnContext) -> SinkError {
@@ -89,6 +118,7 @@ pub(super) async fn settle(
     let TxnContext { client, txn_id, .. } = txn;
     if origin(connected, settings).await? != written_in {
         // A copy of the marker still proves the commit, but its absence here proves nothing.
+        commit_row::fold(session, settings, client, None).await?;
         if markers::exists(session, settings, txn).await? {
             return Ok(Outcome::Committed);
         }
@@ -101,6 +131,7 @@ pub(super) async fn settle(
         )));
     }
     fence::await_own(session, settings, txn).await?; // A lost connection may still be open at the server.
+    commit_row::fold(session, settings, client, None).await?;
     fence::begin_as_owner(session, settings, txn, session.timeout_ms()).await?;
     // The unique key waits for a transaction that holds this marker. A SELECT would miss it.
     if !markers::write_if_absent(session, settings, txn).await? {

@@ -2,12 +2,15 @@
 //!
 //! A marker is inserted in the same database transaction as a commit's rows, so it exists only if they do. Recovery
 //! looks for it to learn a commit's outcome. Transaction ids sort by time. `pruning` removes old markers.
+//!
+//! The last direct commit may have only a [commit row](super::commit_row). `find_proof` and `list` read that too. The
+//! other functions follow a fence, which has given it a marker.
 
 use ratified_runtime::{ClientName, SinkError, TxnContext, TxnId, author::MAX_VISIBLE};
 use tokio_postgres::Row;
 use uuid::Uuid;
 
-use super::{config::Settings, control::or_empty, names::IN_OWNERS_TRANSACTION, notes::Kind};
+use super::{commit_row, config::Settings, control::or_empty, names::IN_OWNERS_TRANSACTION, notes::Kind};
 use crate::database::{Failure, Session, Values, value_at};
 
 const FIND_COMMIT: &str = "find the last commit marker";
@@ -51,12 +54,27 @@ pub(super) async fn rewrite(session: &Session, settings: &Settings, txn: &TxnCon
 }
 
 /// Returns the marker that proves this commit, for a client that commits in the order of ids. Its own marker may have
-/// been pruned, but a newer one was committed later, and so proves it too.
-pub(super) async fn find_proof(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<TxnId, SinkError> {
+/// been pruned, but a newer one was committed later, and so proves it too. `None` if the proof is the commit row.
+pub(super) async fn find_proof(
+    session: &Session,
+    settings: &Settings,
+    txn: &TxnContext,
+) -> Result<Option<TxnId>, SinkError> {
     let table = settings.own("marker");
-    let query =
-        format!("SELECT txn_id FROM {table} WHERE sink = $1 AND client = $2 AND txn_id >= $3 ORDER BY txn_id LIMIT 1");
-    id_of(&require_row(session, settings, txn, &query).await?, FIND_COMMIT, &table)
+    let query = format!(
+        "SELECT (SELECT txn_id FROM {table} WHERE sink = $1 AND client = $2 AND txn_id >= $3 ORDER BY txn_id LIMIT 1), \
+         coalesce({} >= $3, false)",
+        commit_row::txn_sql(settings, "$4")
+    );
+    let claims = Kind::Claims.of(settings, &txn.client);
+    let values: Values<'_> = &[&settings.sink.as_str(), &txn.client.as_str(), &txn.txn_id.as_uuid(), &claims];
+    match or_empty(session.query_opt(FIND_COMMIT, &query, values).await)? {
+        Some(row) if value_at::<Option<Uuid>>(&row, 0, FIND_COMMIT)?.is_some() => {
+            id_of(&row, FIND_COMMIT, &table).map(Some)
+        }
+        Some(row) if value_at(&row, 1, FIND_COMMIT)? => Ok(None),
+        _ => Err(missing_commit(settings, txn)),
+    }
 }
 
 /// Checks that a marker which this process has seen has survived a failover. Half messages commit in any order, so a
@@ -67,13 +85,8 @@ pub(super) async fn require_seen(session: &Session, settings: &Settings, txn: &T
         "SELECT WHERE EXISTS (SELECT {markers} AND txn_id = $3) OR (SELECT txn_id {markers} ORDER BY txn_id LIMIT 1) > \
          $3"
     );
-    require_row(session, settings, txn, &query).await.map(drop)
-}
-
-/// Runs a query with the marker's key as its parameters. No row means that the database has lost the commit.
-async fn require_row(session: &Session, settings: &Settings, txn: &TxnContext, query: &str) -> Result<Row, SinkError> {
     let key: Values<'_> = &[&settings.sink.as_str(), &txn.client.as_str(), &txn.txn_id.as_uuid()];
-    or_empty(session.query_opt(FIND_COMMIT, query, key).await)?.ok_or_else(|| missing_commit(settings, txn))
+    or_empty(session.query_opt(FIND_COMMIT, &query, key).await)?.map(drop).ok_or_else(|| missing_commit(settings, txn))
 }
 
 pub(super) fn missing_commit(settings: &Settings, TxnContext { txn_id, client, .. }: &TxnContext) -> SinkError {
@@ -99,10 +112,15 @@ pub(super) async fn forget(session: &Session, settings: &Settings, client: &Clie
 /// The newest transactions of a client that are committed, in ascending order.
 pub(super) async fn list(session: &Session, settings: &Settings, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
     let table = settings.own("marker");
-    let query = format!("SELECT txn_id FROM {table} WHERE sink = $1 AND client = $2 ORDER BY txn_id DESC LIMIT $3");
+    let query = format!(
+        "(SELECT txn_id FROM {table} WHERE sink = $1 AND client = $2 ORDER BY txn_id DESC LIMIT $3) \
+         UNION ALL SELECT * FROM {} AS last (id) WHERE id IS NOT NULL ORDER BY 1 DESC LIMIT $3",
+        commit_row::txn_sql(settings, "$4")
+    );
+    let claims = Kind::Claims.of(settings, client);
     let doing = "list the markers";
     let limit = i64::try_from(MAX_VISIBLE).unwrap_or(i64::MAX);
-    let rows = session.query(doing, &query, &[&settings.sink.as_str(), &client.as_str(), &limit]).await;
+    let rows = session.query(doing, &query, &[&settings.sink.as_str(), &client.as_str(), &limit, &claims]).await;
     let rows = or_empty(rows).map_err(Failure::into_determinate)?;
     rows.iter().rev().map(|row| id_of(row, doing, &table)).collect()
 }

@@ -6,6 +6,7 @@
 //! * A *marker* is a row that commits with a transaction's rows, and so proves that commit.
 //! * A *note* is a small record in the control table `staged`. *Claims* are the notes that name a client's owner and
 //!   last commits. A direct transaction with a *commit record* (`txn.record`) checks and replaces them itself.
+//!   Most such transactions only update one note, the *commit row*, and write no marker.
 //! * A *target* is a table with one way to write to it: a mode and a set of columns. It is *keyed* unless it appends.
 //! * A *trial* writes batches under savepoints, to find the rows that the server rejects.
 //! * A *mirror* is the sink that copies captured tables. It has no fixed list of tables.
@@ -16,6 +17,7 @@ mod catalog;
 mod claims;
 mod columns;
 mod commit;
+mod commit_row;
 mod committer;
 mod config;
 mod connect;
@@ -274,7 +276,8 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
     /// Returns `None` if the program has chosen a [`Staging`], or appends to a table with row security.
     async fn direct_writer(&self) -> Result<Option<Decider<PostgresWriter<R>>>, SinkError> {
         let writer = PostgresWriter::direct(&self.settings, self.mapping.clone()).await?;
-        Ok(writer.map(|writer| Decider::new(writer, self.destination()).with_record(self.settings.claims_place())))
+        let decider = writer.map(|writer| Decider::new(writer, self.destination()));
+        Ok(decider.map(|decider| decider.with_record(self.settings.claims_place()).with_commit_row()))
     }
 
     /// # Errors

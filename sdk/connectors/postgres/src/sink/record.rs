@@ -1,11 +1,16 @@
 //! Checks and replaces a client's [`CommitRecord`] inside the transaction that carries its rows. The record consists of
-//! the [claims](super::claims) that name the client's owner and its last commit.
+//! the [claims](super::claims) that name the client's owner and its last commit. This is a *full* commit, as a writer's
+//! first one is. Later ones use the [commit row](super::commit_row) that it adds.
 
 use futures_util::future::join;
-use ratified_runtime::{SinkError, TxnContext, spi::CommitRecord};
+use ratified_runtime::{
+    SinkError, TxnContext,
+    spi::{CommitRecord, commit_row::ROW_KEY},
+};
 use tokio_postgres::{error::SqlState, types::Type};
 
 use super::{
+    commit_row::OwnRow,
     config::Settings,
     connect::Connected,
     control, direct, fence, identity,
@@ -78,9 +83,16 @@ pub(super) async fn check_tables(
     identity::check(identity::replaced_since(connected, settings, &previous).await?, settings, &previous).await
 }
 
-/// Applies the record's changes, if the transaction has one.
-pub(super) async fn replace(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), Failure> {
-    let Some(changes) = txn.record.as_ref().map(|record| record.changes()) else { return Ok(()) };
+/// Applies the record's changes, if the transaction has one. Returns the commit row that it has added.
+pub(super) async fn replace(
+    session: &Session,
+    settings: &Settings,
+    txn: &TxnContext,
+) -> Result<Option<OwnRow>, Failure> {
+    let Some(record) = &txn.record else { return Ok(None) };
+    let own_row = OwnRow::of_full_commit(txn.txn_id, record);
+    let mut changes = record.changes();
+    changes.extend(own_row.as_ref().map(|own| (ROW_KEY.to_owned(), Some(own.text().into_bytes()))));
     let table = settings.own("staged");
     let mut keys = Vec::new();
     let mut values = Vec::new();
@@ -99,14 +111,18 @@ pub(super) async fn replace(session: &Session, settings: &Settings, txn: &TxnCon
             )),
         }
     }
+    // A role that may not update the row gets none, and all its commits are full ones.
     let sql = format!(
         "WITH {}added (key, value) AS (SELECT * FROM unnest($2, $3)) \
          INSERT INTO {table} (sink, client, txn_id, parts, id, staged_at) \
-         SELECT $1, key, '{}', encode(value, 'escape'), {NOT_STAGED} FROM added",
+         SELECT $1, key, '{}', encode(value, 'escape'), {NOT_STAGED} FROM added \
+         WHERE key <> '{ROW_KEY}' OR has_table_privilege({}, 'UPDATE')",
         removals.concat(),
-        uuid::Uuid::nil()
+        uuid::Uuid::nil(),
+        literal(&table)
     );
     let claims = Kind::Claims.of(settings, &txn.client);
     let values: TypedValues<'_> = &[(&claims, Type::TEXT), (&keys, Type::TEXT_ARRAY), (&values, Type::BYTEA_ARRAY)];
-    session.query_typed("replace the commit record", &sql, values).await.map(drop)
+    let added = session.query_typed("replace the commit record", &format!("{sql} RETURNING 1"), values).await?;
+    Ok(own_row.filter(|_| added.len() == keys.len()))
 }

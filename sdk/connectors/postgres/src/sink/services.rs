@@ -6,7 +6,7 @@ use ratified_runtime::{
     ClientName, SinkError, TxnId,
     author::Capabilities,
     direct::Marker,
-    spi::{CapabilitiesExt as _, sql_tables::marker_queries},
+    spi::{CapabilitiesExt as _, MarkerRows, commit_row::CommitRow, sql_tables::marker_queries},
 };
 use tokio_postgres::types::Type;
 
@@ -60,7 +60,8 @@ async fn records_of_sqlx(settings: Arc<Settings>, client: ClientName) -> Result<
     }
     pool.put(connected);
     let Some(row) = rows.first() else { return Ok(Vec::new()) };
-    Marker::records_in(client.as_str(), value_at(row, 0, DOING)?)
+    let commit_row = value_at::<Option<&[u8]>>(row, 1, DOING)?.and_then(CommitRow::from_bytes);
+    Marker::records_in(client.as_str(), &MarkerRows { base: value_at(row, 0, DOING)?, row: commit_row }.join())
 }
 
 /// A server that was restored from a backup of another has the same system identifier, but not the same start time.

@@ -2,6 +2,7 @@
 
 mod by_name;
 mod commit_record;
+mod commit_row;
 mod constraints;
 mod continuity;
 mod deletes;

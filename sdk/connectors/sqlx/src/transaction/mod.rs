@@ -29,6 +29,7 @@ use crate::{
     driver::is_postgres,
     failure::Failure,
     joining::Joining,
+    marker_rows,
     sharing::{COUNT_READS, SHARED_SNAPSHOT, check_state, reset_settings, take_reads},
     statements::{Expected, Isolation, Kind, Reply, Scope, Statements},
     store,
@@ -292,13 +293,8 @@ impl<D: Driver> Open<D> {
         Ok(())
     }
 
-    /// `change` is the marker's compare-and-set. If it matches no row, the request fails before its `COMMIT`.
-    pub(crate) async fn commit(
-        mut self,
-        objects: &[Object],
-        change: &str,
-        marker: Marker<'_>,
-    ) -> Result<(), SinkError> {
+    /// If the marker of this name has changed, the request fails before its `COMMIT`.
+    pub(crate) async fn commit(mut self, objects: &[Object], name: &str, marker: Marker<'_>) -> Result<(), SinkError> {
         // Attachments take requests of their own, and need the session's role too.
         if !objects.is_empty() {
             self.send_queued().await?;
@@ -307,12 +303,7 @@ impl<D: Driver> Open<D> {
         for object in objects {
             store::replace(&mut self.connection, object).await.map_err(|failure| self.control.failed(failure))?;
         }
-        let name = self.control.marker_name(marker.key);
-        // Where the dialect can, it replaces the marker without a read, which could conflict with unrelated jobs.
-        let without_read = marker
-            .previous
-            .and_then(|previous| D::Dialect::replace_unread(&self.scope.markers, &name, previous, marker.value));
-        sql += &D::Dialect::commit(&self.scope, &without_read.unwrap_or_else(|| D::Dialect::required(change)));
+        sql += &D::Dialect::commit(&self.scope, &marker_rows::replace::<D::Dialect>(&self.scope.markers, name, marker));
         if D::TRACKS_TRANSACTIONS {
             // The driver still counts its transaction as open, and needs an empty one to commit. The lease keeps that.
             sql += "; START TRANSACTION";

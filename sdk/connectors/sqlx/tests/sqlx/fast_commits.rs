@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use ratified::prelude::*;
+use ratified::{SinkCommitter as _, TwoPhaseSink as _, prelude::*};
 
 use crate::{
     bank::{Bank, Db, Payment, Sink, book, booking, payments},
@@ -10,7 +10,7 @@ use crate::{
 };
 
 on_every_driver!(guards: a_clean_commit_is_one_transaction, a_handler_cannot_end_its_transaction,
-    a_changed_destination_is_noticed);
+    a_changed_destination_is_noticed, a_reader_finds_what_it_has_listed_and_a_takeover_needs_no_pause);
 
 async fn commit<DB: Db>(sink: &mut JobSink<Direct<Sink<DB>>>, id: i64) -> Result<(), BoxError> {
     sink.write(Payment { id, cents: 1 }).await?;
@@ -31,7 +31,7 @@ async fn a_clean_commit_is_one_transaction<DB: Db>(bank: Bank<DB>) {
     after_two_commits("loop", booking(&bank.pool)).await;
     assert_eq!(bank.totals(), [2; 3]);
     if DB::IS_POSTGRES && DB::IS_BUILT_IN {
-        let shared = "SELECT id FROM ledger l JOIN ratified_sqlx_markers m ON l.xmin = m.xmin";
+        let shared = "SELECT DISTINCT id FROM ledger l JOIN ratified_sqlx_markers m ON l.xmin = m.xmin";
         assert_eq!(bank.sql(shared), "1");
     }
 }
@@ -90,29 +90,46 @@ async fn an_error_that_the_handler_ignores_once_is_retried() {
     assert_eq!((bank.totals(), bank.letters()), ([5; 3], 0));
 }
 
-/// After a restart, the marker must not also keep the last commit of the earlier run.
 #[tokio::test]
-async fn a_commit_logs_less_than_one_marker_also_after_a_restart() {
+async fn a_commit_logs_one_narrow_row_with_and_without_a_disk_and_after_a_restart() {
     let bank = Bank::<Postgres>::new(&Postgres::start(), "logged");
-    let number = |query| bank.sql(query).parse::<i64>().unwrap();
-    let marker_bytes = || number("SELECT octet_length(value) FROM ratified_sqlx_markers WHERE name = 'loop'");
-    let log_bytes = || number("SELECT pg_current_wal_insert_lsn() - '0/0'");
-    let sink = || SqlSink::each(&bank.pool, "ledger", |_, _: &Payment| Box::pin(async { Ok(()) }));
-    let first_run = after_two_commits::<Postgres>("loop", sink()).await;
-    let first_bytes = marker_bytes();
-    first_run.close().await.unwrap();
-
-    let mut sink = JobSink::named("loop", sink()).state_in_destination().open().await.unwrap();
-    let mut least = i64::MAX;
-    for id in 2..12 {
-        let before = log_bytes();
-        commit::<Postgres>(&mut sink, id).await.unwrap();
-        least = least.min(log_bytes() - before);
+    let log_bytes = || bank.sql("SELECT pg_current_wal_insert_lsn() - '0/0'").parse::<i64>().unwrap();
+    for (name, run) in [("diskless", 0), ("diskless", 1), ("disk", 0), ("disk", 1)] {
+        let sink = SqlSink::each(&bank.pool, "ledger", |_, _: &Payment| Box::pin(async { Ok(()) }));
+        let named = JobSink::named(name, sink);
+        let named = if name == "disk" { named.state_dir(bank.dir.path()) } else { named.state_in_destination() };
+        let mut sink = named.open().await.unwrap();
+        assert_eq!(sink.committed_position::<i64>().unwrap(), (run == 1).then_some(19));
+        let mut logged = Vec::new();
+        for id in run * 20..run * 20 + 20 {
+            let before = log_bytes();
+            commit::<Postgres>(&mut sink, id).await.unwrap();
+            logged.push(log_bytes() - before);
+        }
+        logged.sort_unstable();
+        assert!(logged[10] < 250, "{name}: {logged:?}");
+        sink.close().await.unwrap();
     }
-    assert!(marker_bytes() < first_bytes + 100 && least < first_bytes, "{first_bytes}, {}, {least}", marker_bytes());
-    sink.close().await.unwrap();
-    let reopened = JobSink::named("loop", booking::<Postgres>(&bank.pool)).state_in_destination().open().await.unwrap();
-    assert_eq!(reopened.committed_position::<i64>().unwrap(), Some(11));
+}
+
+async fn a_reader_finds_what_it_has_listed_and_a_takeover_needs_no_pause<DB: Db>(bank: Bank<DB>) {
+    let mut sink = after_two_commits("loop", booking(&bank.pool)).await;
+    commit(&mut sink, 2).await.unwrap();
+    let committer = Direct::new(booking::<DB>(&bank.pool)).committer().await.unwrap();
+    let claims = committer.claims(&"loop".parse().unwrap()).remove(0);
+    let keys = claims.store().list().await.unwrap();
+    let key = keys.iter().find(|key| key.starts_with("commit_")).unwrap();
+    let value = claims.store().get(key).await.unwrap();
+    commit(&mut sink, 3).await.unwrap();
+    assert!(value.is_some() && claims.store().get(key).await.unwrap() == value);
+
+    // This replaces the base under the owner's commit row.
+    claims.store().put("note", b"").await.unwrap();
+    commit(&mut sink, 4).await.unwrap();
+    let successor = JobSink::named("loop", booking::<DB>(&bank.pool)).state_in_destination().open().await.unwrap();
+    assert_eq!(successor.committed_position::<i64>().unwrap(), Some(4));
+    assert!(commit(&mut sink, 5).await.is_err());
+    assert_eq!(bank.totals(), [5; 3]);
 }
 
 async fn a_handler_cannot_end_its_transaction<DB: Db>(bank: Bank<DB>) {
@@ -140,6 +157,7 @@ async fn a_changed_destination_is_noticed<DB: Db>(bank: Bank<DB>) {
     let mut changes = vec![
         ("escaped", "INSERT INTO ratified_sqlx_markers VALUES ('escaped/escaped/ledger', '')", "ended its transaction"),
         ("lost", "DELETE FROM ratified_sqlx_markers WHERE name = 'lost'", "restored"),
+        ("cut", "DELETE FROM ratified_sqlx_markers WHERE name = 'at/cut'", "the commit row of cut is missing"),
     ];
     if DB::IS_POSTGRES {
         changes.push(("rebuilt", "DROP TABLE ledger; CREATE TABLE ledger (id bigint, cents int)", "recreated"));

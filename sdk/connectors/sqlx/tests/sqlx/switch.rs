@@ -25,7 +25,8 @@ fn job<S>(count: i64, sink: S) -> JobBuilder<MemorySource<Payment>, S::Sink>
 where
     S: IntoSink<Sink: ratified::TwoPhaseSink<Record = Payment>>,
 {
-    Job::named("payments").source(MemorySource::new(payments(0..count))).sink(sink)
+    // With several commits, the position is in a commit row.
+    Job::named("payments").source(MemorySource::new(payments(0..count))).sink(sink).checkpoint_records(2)
 }
 
 fn assert_rows(bank: &Site, count: i64) {

@@ -270,7 +270,7 @@ impl TwoPhaseSink for MirrorSink {
 
     async fn direct_writer(&self) -> Result<Option<Decider<MirrorWriter>>, SinkError> {
         let decider = Decider::new(self.open_writer(true).await?, self.destination());
-        Ok(Some(decider.with_record(self.settings()?.claims_place())))
+        Ok(Some(decider.with_record(self.settings()?.claims_place()).with_commit_row()))
     }
 
     async fn committer(&self) -> Result<PostgresCommitter, SinkError> {

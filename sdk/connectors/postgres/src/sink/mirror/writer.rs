@@ -313,7 +313,7 @@ impl Transaction {
         let settings = &self.migrator.settings;
         if settings.is_direct {
             let check = self.unchecked.as_ref().map(|txn| record::check_tables(connected, settings, txn));
-            let mark = direct::mark(connected, settings, txn, Some(filled), SinkError::from);
+            let mark = direct::mark(&self.conn, settings, txn, Some(filled), SinkError::from);
             let (marked, checked) = join(mark, OptionFuture::from(check)).await;
             return marked.and(checked.unwrap_or(Ok(())));
         }

@@ -253,7 +253,7 @@ impl Transaction {
     async fn mark(&self, txn: &TxnContext, checks_tables: bool) -> Result<(), Fault> {
         let Self { conn: Connection { connected, .. }, settings, filled, .. } = self;
         let classify = |failure| Fault::of(failure, &self.targets.tables);
-        let marking = direct::mark(connected, settings, txn, checks_tables.then_some(filled), classify);
+        let marking = direct::mark(&self.conn, settings, txn, checks_tables.then_some(filled), classify);
         let checking = OptionFuture::from(checks_tables.then(|| record::check_tables(connected, settings, txn)));
         // In this order, no table can be recreated after the check and then recorded as the original.
         let (marked, checked) = join(marking, checking).await;

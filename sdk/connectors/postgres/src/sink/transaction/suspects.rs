@@ -1,6 +1,8 @@
 //! Distinguishes invalid values from a column of the wrong type. The server reports both alike, so a rejected value is
 //! the record's fault only if the column has accepted another one. `check` stops the job otherwise.
 
+use crate::sink::notes::Kind;
+use ratified_runtime::spi::commit_row::ROW_KEY;
 use std::{
     collections::BTreeMap,
     hash::{DefaultHasher, Hasher as _},
@@ -95,15 +97,21 @@ async fn was_proven_earlier(
     table: &str,
     column: &str,
 ) -> Result<bool, Failure> {
-    // The row in `pg_attribute` must be older than the newest marker, by the age of the transactions that wrote them.
+    // The row in `pg_attribute` must be older than the last commit, by the age of the transactions that wrote them.
     let doing = format!("check column {column:?} of table {table}");
     let query = format!(
         "SELECT has_column_privilege(attrelid, attnum, 'SELECT') FROM pg_attribute a, \
-         (SELECT age(xmin) FROM {} WHERE sink = $1 AND client = $2 ORDER BY txn_id DESC LIMIT 1) marker \
-         WHERE attrelid = to_regclass($3) AND attname = $4 AND age(a.xmin) NOT BETWEEN 0 AND marker.age",
-        settings.own("marker")
+         least((SELECT age(xmin) FROM {} WHERE sink = $1 AND client = $2 ORDER BY txn_id DESC LIMIT 1), \
+             (SELECT age(xmin) FROM {} WHERE sink = $5 AND client = '{ROW_KEY}')) AS marker (age) \
+         WHERE attrelid = to_regclass($3) AND attname = $4 AND marker.age IS NOT NULL \
+         AND age(a.xmin) NOT BETWEEN 0 AND marker.age",
+        settings.own("marker"),
+        settings.own("staged")
     );
-    let row = session.query_opt(&doing, &query, &[&settings.sink.as_str(), &client.as_str(), &table, &column]).await?;
+    let claims = Kind::Claims.of(settings, client);
+    let row = session
+        .query_opt(&doing, &query, &[&settings.sink.as_str(), &client.as_str(), &table, &column, &claims])
+        .await?;
     let Some(row) = row else { return Ok(false) };
     let may_read: bool = value_at(&row, 0, &doing)?;
     let query = format!(

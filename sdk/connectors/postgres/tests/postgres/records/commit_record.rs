@@ -85,7 +85,7 @@ async fn a_copy_that_opens_during_a_commit_waits_for_it_and_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_is_prepared_only_while_it_holds_the_record() {
+async fn a_full_commit_is_prepared_only_while_it_holds_the_record() {
     let (shop, _) = two_coordinators().await;
     let shop = Arc::new(shop);
     let watched = shop.clone();
@@ -98,12 +98,10 @@ async fn a_transaction_is_prepared_only_while_it_holds_the_record() {
         }
     };
     let mut copy = open(builder(&shop, &shop.coordinator).on_point(check)).await.unwrap();
-    for name in ["a", "b", "c"] {
-        commit(&mut copy, name).await.unwrap();
-    }
+    commit(&mut copy, "a").await.unwrap();
     let kinds = "SELECT string_agg(split_part(client, '_', 1), ' ' ORDER BY client) FROM ratified.staged \
          WHERE sink LIKE 'claims:%'";
-    assert_eq!(shop.server.sql(kinds), "claim commit done");
+    assert_eq!(shop.server.sql(kinds), "claim commit done row");
 }
 
 /// Calls `watch` with everything that passes in either direction, before it is forwarded.
