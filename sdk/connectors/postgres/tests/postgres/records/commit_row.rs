@@ -1,6 +1,6 @@
 //! After its first commit, a job updates one narrow row instead of writing markers and records.
 
-use ratified::{JobSink, RuntimeError, SinkCommitter as _};
+use ratified::{JobSink, RuntimeError, SinkCommitter as _, prelude::JobSinkExt as _};
 use serde_json::{Value, json};
 
 use super::*;
@@ -69,7 +69,7 @@ async fn a_position_that_has_changed_much_gets_a_new_base() {
     let positions = ["a", "b", &"c".repeat(5000), "d", "e"];
     for position in positions {
         job.write(json!({"id": 1})).await.unwrap();
-        job.commit_position(&position).await.unwrap();
+        job.commit_position(&position.to_owned()).await.unwrap();
     }
     let kinds = "SELECT string_agg(split_part(client, '_', 1), ' ' ORDER BY client) FROM ratified.staged \
          WHERE sink LIKE 'claims:%'";
