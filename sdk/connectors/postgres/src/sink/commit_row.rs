@@ -38,13 +38,15 @@ pub(super) struct OwnRow {
     base_txn: TxnId,
     base: Base,
     row: CommitRow,
+    /// Its `ctid`, once it is stored. While a session holds a snapshot, a search by key visits all earlier versions.
+    address: String,
 }
 
 impl OwnRow {
     /// The row that a full commit adds. `None` if other sinks have yet to publish their parts.
     pub(super) fn of_full_commit(txn: TxnId, record: &CommitRecord) -> Option<Self> {
         let base = Base::new(txn.as_uuid(), record.complete_value()?)?;
-        Some(Self { base_txn: txn, base, row: CommitRow::of_base(txn.as_uuid()) })
+        Some(Self { base_txn: txn, base, row: CommitRow::of_base(txn.as_uuid()), address: String::new() })
     }
 
     pub(super) fn last_commit(&self) -> TxnId {
@@ -64,7 +66,11 @@ impl OwnRow {
     pub(super) fn next(&self, txn: TxnId, record: &CommitRecord) -> Option<Self> {
         let mut base = self.base.clone();
         let row = base.row(txn, record.complete_value()?)?;
-        Some(Self { base_txn: self.base_txn, base, row })
+        Some(Self { base_txn: self.base_txn, base, row, address: String::new() })
+    }
+
+    pub(super) fn stored_at(self, address: String) -> Self {
+        Self { address, ..self }
     }
 }
 
@@ -96,9 +102,10 @@ pub(super) async fn check(
     let doing = "check the commit row";
     let table = settings.own("staged");
     let origin = direct::origin_sql(connected, settings);
-    let sql = format!("SELECT {origin}, 1 / count(*) FROM {table} WHERE {}", unchanged(&table));
+    let sql = format!("SELECT {origin}, 1 / count(*) FROM {table} WHERE {} AND ctid = $4::tid", unchanged(&table));
     let claims = Kind::Claims.of(settings, &txn.client);
-    let values: TypedValues<'_> = &[(&claims, Type::TEXT), (&own.text(), Type::TEXT), (&record.claim(), Type::TEXT)];
+    let values: TypedValues<'_> =
+        &[(&claims, Type::TEXT), (&own.text(), Type::TEXT), (&record.claim(), Type::TEXT), (&own.address, Type::TEXT)];
     match connected.session.query_typed_one(doing, &sql, values).await {
         Ok(row) => Ok(value_at(&row, 0, doing)?),
         Err(failure) if control::is_missing(&failure) => Err(CommitRecord::conflict(failure.to_string())),
@@ -107,23 +114,33 @@ pub(super) async fn check(
     }
 }
 
-/// The compare-and-set, which fails the open transaction unless the row is `own`. Sends its request when first polled.
+/// The compare-and-set, which fails the open transaction unless the row is `own`. Returns the stored row. Sends its
+/// request when first polled.
 pub(super) async fn replace(
     session: &Session,
     settings: &Settings,
     txn: &TxnContext,
     record: &CommitRecord,
-    [own, next]: [&OwnRow; 2],
-) -> Result<(), SinkError> {
+    own: &OwnRow,
+    next: OwnRow,
+) -> Result<OwnRow, SinkError> {
+    let doing = "replace the commit row";
     let table = settings.own("staged");
     let sql = format!(
-        "WITH moved AS (UPDATE {table} SET parts = $4 WHERE {} RETURNING 1) SELECT 1 / count(*) FROM moved",
+        "WITH moved AS (UPDATE {table} SET parts = $5 WHERE {} AND ctid = $4::tid RETURNING ctid::text AS address) \
+         SELECT max(address), 1 / count(*) FROM moved",
         unchanged(&table)
     );
     let claims = Kind::Claims.of(settings, &txn.client);
-    let values: TypedValues<'_> =
-        &[(&claims, Type::TEXT), (&own.text(), Type::TEXT), (&record.claim(), Type::TEXT), (&next.text(), Type::TEXT)];
-    session.query_typed("replace the commit row", &sql, values).await.map(drop).map_err(not_committed)
+    let values: TypedValues<'_> = &[
+        (&claims, Type::TEXT),
+        (&own.text(), Type::TEXT),
+        (&record.claim(), Type::TEXT),
+        (&own.address, Type::TEXT),
+        (&next.text(), Type::TEXT),
+    ];
+    let row = session.query_typed_one(doing, &sql, values).await.map_err(not_committed)?;
+    Ok(next.stored_at(value_at(&row, 0, doing)?))
 }
 
 fn not_committed(failure: Failure) -> SinkError {

@@ -75,9 +75,8 @@ pub(super) async fn decide(
     let left = if let Some((record, own)) = own
         && let Some(next) = own.next(txn.txn_id, record)
     {
-        let (replaced, committed) =
-            join(commit_row::replace(session, settings, txn, record, [own, &next]), commit).await;
-        replaced?;
+        let (replaced, committed) = join(commit_row::replace(session, settings, txn, record, own, next), commit).await;
+        let next = replaced?;
         committed?;
         Some(next)
     } else {

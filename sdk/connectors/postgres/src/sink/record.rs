@@ -116,13 +116,19 @@ pub(super) async fn replace(
         "WITH {}added (key, value) AS (SELECT * FROM unnest($2, $3)) \
          INSERT INTO {table} (sink, client, txn_id, parts, id, staged_at) \
          SELECT $1, key, '{}', encode(value, 'escape'), {NOT_STAGED} FROM added \
-         WHERE key <> '{ROW_KEY}' OR has_table_privilege({}, 'UPDATE')",
+         WHERE key <> '{ROW_KEY}' OR has_table_privilege({}, 'UPDATE') RETURNING client, ctid::text",
         removals.concat(),
         uuid::Uuid::nil(),
         literal(&table)
     );
     let claims = Kind::Claims.of(settings, &txn.client);
     let values: TypedValues<'_> = &[(&claims, Type::TEXT), (&keys, Type::TEXT_ARRAY), (&values, Type::BYTEA_ARRAY)];
-    let added = session.query_typed("replace the commit record", &format!("{sql} RETURNING 1"), values).await?;
-    Ok(own_row.filter(|_| added.len() == keys.len()))
+    let doing = "replace the commit record";
+    for row in session.query_typed(doing, &sql, values).await? {
+        if value_at::<&str>(&row, 0, doing)? == ROW_KEY {
+            let address = value_at(&row, 1, doing)?;
+            return Ok(own_row.map(|own| own.stored_at(address)));
+        }
+    }
+    Ok(None)
 }

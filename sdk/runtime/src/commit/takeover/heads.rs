@@ -96,6 +96,8 @@ impl Takeover<'_> {
         match condition {
             // This process has seen a later commit than the destination has, so the destination has lost it.
             Condition::Owning(_) if last < self.heads.last_commit(&client) => return Err(restored(&client)),
+            // A preview counts a commit that any member of a composite shows, but a failover can take it from the first.
+            Condition::Unchanged { last: previewed, .. } if last < previewed => return Err(restored(&client)),
             Condition::Unchanged { last: previewed, .. } if previewed != last => {
                 return Err(RuntimeError::Contended { client });
             }

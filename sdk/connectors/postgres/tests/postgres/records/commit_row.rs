@@ -52,7 +52,8 @@ async fn later_commits_log_little_with_and_without_a_disk_and_a_successor_contin
         commit(&mut job, 3..53).await.unwrap();
         let per_commit = (log_bytes() - before) / 50;
         assert!(per_commit < 300, "{per_commit}");
-        assert_eq!(number(&shop, "SELECT count(*) FROM ratified.marker"), 1);
+        // The first record names no predecessor, so the second commit may renew the base.
+        assert!(number(&shop, "SELECT count(*) FROM ratified.marker") <= 2);
         job.close().await.unwrap();
 
         let mut job = open().await;
