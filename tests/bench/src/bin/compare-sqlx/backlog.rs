@@ -1,14 +1,16 @@
-//! A job and a hand-written loop load the same file.
+//! A job and a hand-written loop load the same input.
 
 use std::{cell::Cell, time::Duration};
 
 use anyhow::Result;
-use ratified_compare::{Options, Ratio, Report, Sample, interleave, measure, median};
+use ratified_compare::{Ratio, Report, Sample, interleave, measure};
 
 use crate::{
     Counts,
     database::Database,
     input::{Defects, Input},
+    options::Options,
+    source::Source,
 };
 
 const MAX_MIB: f64 = 64.0;
@@ -31,7 +33,7 @@ const CLEAN: Contest = Contest { job: "job", by_hand: "loop", defects: Defects {
 pub(crate) fn throughput(database: &Database, handler: &str, options: &Options, report: &mut Report) -> Result<()> {
     let name = format!("{}, {handler}", database.name);
     let load = |input: &Input, mode: &[&str]| database.load(input, &[&[handler], mode].concat());
-    let [job, by_hand] = compare(&name, options, CLEAN, load)?;
+    let [job, by_hand] = compare(&name, options, Source::File, CLEAN, load)?;
     let target = if handler == "batch" { 1.0 } else { 0.97 };
     report.ratio(&format!("{name}, speed relative to the loop"), Ratio::of_speeds(&job, &by_hand), target);
     report.at_most(&format!("{name}, peak MiB"), job.peak_mib, MAX_MIB);
@@ -42,19 +44,25 @@ pub(crate) fn throughput(database: &Database, handler: &str, options: &Options, 
 pub(crate) fn distant(database: &Database, handler: &str, options: &Options) -> Result<()> {
     let name = format!("{}, {handler}, {DISTANT:?} per round trip", database.name);
     let load = |input: &Input, mode: &[&str]| load_over(DISTANT, database, input, handler, mode);
-    let [job, by_hand] = compare(&name, options, CLEAN, load)?;
+    let [job, by_hand] = compare(&name, options, Source::File, CLEAN, load)?;
     println!("{name}, speed relative to the loop: {}", Ratio::of_speeds(&job, &by_hand));
     Ok(())
 }
 
 /// Input with bad records, beside a loop that writes dead letters too.
-pub(crate) fn letters(database: &Database, handler: &str, options: &Options, report: &mut Report) -> Result<()> {
-    let load = |input: &Input, mode: &[&str]| load_over(NEARBY, database, input, handler, mode);
+pub(crate) fn letters(
+    database: &Database,
+    source: Source<'_>,
+    handler: &str,
+    options: &Options,
+    report: &mut Report,
+) -> Result<()> {
+    let load = |input: &Input, mode: &[&str]| without_startup(load_over(NEARBY, database, input, handler, mode)?);
     let cases: &[_] = if handler == "batch" { &[("job", 0, 1.1), ("checked", 1, 1.0)] } else { &[("job", 1, 1.0)] };
     for &(job, overdrafts, target) in cases {
-        let name = format!("{}, {handler}, 1% malformed and {overdrafts}% rejected", database.name);
+        let name = format!("{}, {handler} {source}, 1% malformed and {overdrafts}% rejected", database.name);
         let contest = Contest { job, by_hand: "checked-loop", defects: Defects { malformed: 1, overdrafts } };
-        let [job, by_hand] = compare(&name, options, contest, load)?;
+        let [job, by_hand] = compare(&name, options, source, contest, load)?;
         report.ratio(&format!("{name}, speed relative to the loop"), Ratio::of_speeds(&job, &by_hand), target);
     }
     Ok(())
@@ -62,18 +70,24 @@ pub(crate) fn letters(database: &Database, handler: &str, options: &Options, rep
 
 fn load_over(round_trip: Duration, database: &Database, input: &Input, handler: &str, mode: &[&str]) -> Result<Sample> {
     database.reset();
-    let (_meter, mut command) = database.metered(round_trip)?;
-    let sample = measure(command.arg(input.file.path()).arg(handler).args(mode))?;
+    let (_meter, mut command) = database.metered(round_trip);
+    let sample = measure(command.arg(&input.location).arg(handler).args(mode))?;
     database.check(&input.expected).map(|()| sample)
+}
+
+/// Counts the time from the program's first record, so that the result does not depend on the length of the run.
+fn without_startup(sample: Sample) -> Result<Sample> {
+    Ok(Sample { seconds: Counts::of(&sample)?.seconds, ..sample })
 }
 
 fn compare(
     name: &str,
     options: &Options,
+    source: Source<'_>,
     contest: Contest,
     load: impl Fn(&Input, &[&str]) -> Result<Sample>,
 ) -> Result<[Sample; 2]> {
-    let input = Input::for_a_round(options, contest.defects, |input| load(input, &[contest.job]))?;
+    let input = Input::for_a_round(options, source, contest.defects, |input| load(input, &[contest.job]))?;
     let counts = Cell::new(Counts::default());
     let mut job = || {
         let sample = load(&input, &[contest.job])?;
@@ -86,45 +100,19 @@ fn compare(
         load(&input, &[contest.by_hand, &per_commit, &per_call])
     };
     let samples = interleave(options.rounds, [("job", &mut job), ("loop", &mut by_hand)])?;
-    let Counts { commits, calls } = counts.get();
+    let Counts { commits, calls, .. } = counts.get();
     println!("{name}: {} records, {commits} commits, {calls} calls", input.records);
     print_rates(name, &input, &samples);
     Ok(samples)
 }
 
 /// `transaction_per_input`, beside a loop that commits each record with its offset.
-pub(crate) fn per_input(database: &Database, options: &Options, report: &mut Report) -> Result<()> {
-    const JOB: &[&str] = &["each", "per-input"];
-    const LOOP: &[&str] = &["each", "loop", "1", "1"];
-    let name = format!("{}, a transaction per input", database.name);
-    let input = Input::for_a_round(options, CLEAN.defects, |input| database.load(input, JOB))?;
-    let mut job_bytes = Vec::new();
-    let mut loop_bytes = Vec::new();
-    let mut job = || logged_load(database, &input, JOB, &mut job_bytes);
-    let mut by_hand = || logged_load(database, &input, LOOP, &mut loop_bytes);
-    let samples = interleave(options.rounds, [("job", &mut job), ("loop", &mut by_hand)])?;
-    print_rates(&name, &input, &samples);
-    let [job, by_hand] = &samples;
-    report.ratio(&format!("{name}, speed relative to the loop"), Ratio::of_speeds(job, by_hand), 0.6);
-    if job_bytes.is_empty() {
-        println!("{name}: the server has no binary log; set MYSQL_BIN to measure MySQL's");
-        return Ok(());
-    }
-    let relative = Ratio::of(job_bytes.iter().zip(&loop_bytes).map(|(job, by_hand)| job / by_hand));
-    println!("{name}, log bytes per commit: job {:.0}, loop {:.0}", median(job_bytes), median(loop_bytes));
-    report.cost(&format!("{name}, log bytes relative to the loop"), relative, 4.0);
+pub(crate) fn per_input(database: &Database, source: Source<'_>, options: &Options, report: &mut Report) -> Result<()> {
+    let name = format!("{}, a transaction per input {source}", database.name);
+    let load = |input: &Input, mode: &[&str]| without_startup(database.load(input, &[&["each"], mode].concat())?);
+    let [job, by_hand] = compare(&name, options, source, Contest { job: "per-input", ..CLEAN }, load)?;
+    report.ratio(&format!("{name}, speed relative to the loop"), Ratio::of_speeds(&job, &by_hand), 0.8);
     Ok(())
-}
-
-/// Also adds the bytes that the server has logged per record to `logged`.
-fn logged_load(database: &Database, input: &Input, args: &[&str], logged: &mut Vec<f64>) -> Result<Sample> {
-    database.reset();
-    let before = database.log_bytes()?;
-    let sample = measure(&database.command(input.file.path(), args))?;
-    if let Some((before, after)) = before.zip(database.log_bytes()?) {
-        logged.push((after - before) as f64 / input.records as f64);
-    }
-    database.check(&input.expected).map(|()| sample)
 }
 
 fn print_rates(name: &str, input: &Input, samples: &[Sample; 2]) {

@@ -1,6 +1,6 @@
 //! The server, its tables, and the programs and sessions that use them.
 
-use std::{ffi::OsStr, net::SocketAddr, path::PathBuf, process::Command, time::Duration};
+use std::{path::PathBuf, process::Command, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use ratified_compare::{Sample, measure, release_bin};
@@ -8,13 +8,16 @@ use ratified_servers::{SqlServer, proxy::Meter};
 use sqlx::{AssertSqlSafe, Connection as _, MySqlConnection, PgConnection};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::input::{ACCOUNTS, Expected, Input};
+use crate::{
+    input::{ACCOUNTS, Expected, Input},
+    source::PARTITIONS,
+};
 
 const SCHEMA: &str = "bench";
 const TABLES: &str = "\
     CREATE TABLE balances (account BIGINT PRIMARY KEY, cents BIGINT NOT NULL DEFAULT 0, CHECK (cents >= 0)); \
-    CREATE TABLE offsets (bytes BIGINT); \
-    INSERT INTO offsets VALUES (0)";
+    CREATE TABLE offsets (part INT PRIMARY KEY, next_offset BIGINT NOT NULL DEFAULT 0); \
+    CREATE TABLE payments (id BIGINT, account BIGINT, cents BIGINT, currency TEXT, paid_at_ms BIGINT, reference TEXT)";
 
 pub(crate) struct Database {
     pub(crate) name: &'static str,
@@ -36,52 +39,62 @@ impl Database {
             SqlServer::MariaDb(_) => ("", "LONGTEXT", "ANALYZE TABLE balances"),
         };
         self.server.sql("information_schema", &format!("DROP SCHEMA IF EXISTS {SCHEMA} {cascade}"));
-        let accounts: Vec<_> = (0..ACCOUNTS).map(|account| format!("({account})")).collect();
-        let accounts = accounts.join(",");
+        let rows = |count: u64| Vec::from_iter((0..count).map(|key| format!("({key})"))).join(",");
+        let accounts = format!("INSERT INTO balances (account) VALUES {}", rows(ACCOUNTS));
+        let offsets = format!("INSERT INTO offsets (part) VALUES {}", rows(PARTITIONS.unsigned_abs().into()));
         let rejects = format!("CREATE TABLE rejects (position TEXT, content {text}, reason {text})");
-        self.server.create(
-            SCHEMA,
-            &format!("{TABLES}; {rejects}; INSERT INTO balances (account) VALUES {accounts}; {analyze}"),
-        );
+        self.server.create(SCHEMA, &format!("{TABLES}; {rejects}; {accounts}; {offsets}; {analyze}"));
+    }
+
+    /// The start of a command for `sqlx_load`, up to the input.
+    pub(crate) fn program(&self) -> Command {
+        self.program_at(&self.server.url(SCHEMA))
+    }
+
+    fn program_at(&self, url: &str) -> Command {
+        let mut command = Command::new(&self.program);
+        command.args([self.name, url]);
+        command
     }
 
     /// The command for `sqlx_load`. `args` follow the input.
-    pub(crate) fn command(&self, input: impl AsRef<OsStr>, args: &[&str]) -> Command {
-        let mut command = Command::new(&self.program);
-        command.arg(self.name).arg(self.server.url(SCHEMA)).arg(input).args(args);
+    pub(crate) fn command(&self, input: &str, args: &[&str]) -> Command {
+        let mut command = self.program();
+        command.arg(input).args(args);
         command
     }
 
     /// A slow network to the server, and the start of a command that uses it.
-    pub(crate) fn metered(&self, round_trip: Duration) -> Result<(Meter, Command)> {
-        let url = self.server.url(SCHEMA);
-        let server: SocketAddr =
-            url.split(['@', '/']).find_map(|part| part.parse().ok()).context("the URL has no address")?;
+    pub(crate) fn metered(&self, round_trip: Duration) -> (Meter, Command) {
+        let server = self.server.address();
         let meter = Meter::start(server, round_trip);
-        let mut command = Command::new(&self.program);
-        command.arg(self.name).arg(url.replace(&server.to_string(), &meter.address().to_string()));
-        Ok((meter, command))
+        let url = self.server.url(SCHEMA).replace(&server.to_string(), &meter.address().to_string());
+        (meter, self.program_at(&url))
     }
 
-    /// Loads a file into new tables, and checks the result.
+    /// Loads an input into new tables, and checks the result.
     pub(crate) fn load(&self, input: &Input, args: &[&str]) -> Result<Sample> {
         self.reset();
-        let sample = measure(&self.command(input.file.path(), args))?;
+        let sample = measure(&self.command(&input.location, args))?;
         self.check(&input.expected)?;
         Ok(sample)
     }
 
-    /// The bytes that the server has added to its WAL or binary log. `None` without one, which is MariaDB's default.
-    pub(crate) fn log_bytes(&self) -> Result<Option<u64>> {
+    /// Turns on the binary log, which MariaDB lacks by default. Like MySQL's, it then has rows and no statements.
+    pub(crate) fn start_log(&mut self) {
+        if let SqlServer::MariaDb(server) = &mut self.server {
+            server.restart_with(&["--log-bin=binlog", "--binlog-format=ROW", "--loose-binlog-annotate-row-events=OFF"]);
+        }
+    }
+
+    /// The bytes that the server has added to its WAL or binary log.
+    pub(crate) fn log_bytes(&self) -> Result<u64> {
         let query = |sql| self.server.sql("information_schema", sql);
         if matches!(self.server, SqlServer::Postgres(_)) {
-            return Ok(Some(query("SELECT pg_current_wal_insert_lsn() - '0/0'").parse()?));
-        }
-        if query("SELECT @@log_bin") == "0" {
-            return Ok(None);
+            return Ok(query("SELECT pg_current_wal_insert_lsn() - '0/0'").parse()?);
         }
         let size = |file: &str| Ok(file.split('|').nth(1).context("a binary log has no size")?.parse::<u64>()?);
-        query("SHOW BINARY LOGS").lines().map(size).sum::<Result<u64>>().map(Some)
+        query("SHOW BINARY LOGS").lines().map(size).sum()
     }
 
     /// Checks every balance, and the number of dead letters.

@@ -7,8 +7,10 @@ use std::{
 };
 
 use anyhow::Result;
-use ratified_compare::{Options, Sample};
+use ratified_compare::Sample;
 use tempfile::NamedTempFile;
+
+use crate::{options::Options, source::Source};
 
 pub(crate) const ACCOUNTS: u64 = 10_000;
 /// Receives one payment in a hundred.
@@ -16,10 +18,8 @@ pub(crate) const BUSY_ACCOUNT: u64 = 0;
 /// Larger than any balance, so the CHECK constraint rejects it.
 const OVERDRAFT: i64 = -1_000_000_000_000;
 
-/// The planned length of the job's run in a round.
-const ROUND_SECONDS: f64 = 11.5;
-/// A run of this length is enough to estimate a program's speed.
-const TRIAL_SECONDS: f64 = 2.0;
+/// A run of this share of the planned length is enough to estimate a program's speed.
+const TRIAL_SHARE: f64 = 0.3;
 
 /// The contents of the tables after a run.
 #[derive(Debug, Clone, Default)]
@@ -43,28 +43,33 @@ pub(crate) struct Defects {
 
 pub(crate) struct Input {
     pub(crate) file: NamedTempFile,
+    /// The argument for `sqlx_load`: the file, or a topic with its lines.
+    pub(crate) location: String,
     pub(crate) records: u64,
     pub(crate) expected: Expected,
 }
 
 impl Input {
-    /// An input that `run` takes about [`ROUND_SECONDS`] for. `--rows` sets the size instead.
+    /// An input that `run` takes about `--seconds` for. `--rows` sets the size instead.
     pub(crate) fn for_a_round(
         options: &Options,
+        source: Source<'_>,
         defects: Defects,
         run: impl Fn(&Self) -> Result<Sample>,
     ) -> Result<Self> {
+        let write = |records| source.publish(Self::write(records, defects)?);
         if let Some(records) = options.rows {
-            return Self::write(records, defects);
+            return write(records);
         }
-        let mut records = 2_000;
+        let trial_seconds = TRIAL_SHARE * options.seconds;
+        let mut records = 500;
         loop {
-            let seconds = run(&Self::write(records, defects)?)?.seconds;
-            let records_in = |wanted: f64| (records as f64 * wanted / seconds) as u64;
-            if seconds >= TRIAL_SECONDS {
-                return Self::write(records_in(ROUND_SECONDS), defects);
+            let seconds = run(&write(records)?)?.seconds;
+            let records_in = |wanted: f64| (records as f64 * wanted / seconds).ceil() as u64;
+            if seconds >= trial_seconds {
+                return write(records_in(options.seconds));
             }
-            records = records_in(1.5 * TRIAL_SECONDS);
+            records = records_in(2.0 * trial_seconds);
         }
     }
 
@@ -75,7 +80,7 @@ impl Input {
         for id in 0..records {
             if random(id, "malformed") % 100 < defects.malformed {
                 expected.rejected += 1;
-                writer.write_all(line(id, 0, 0).replace("\"cents\":0", "\"cents\":\"none\"").as_bytes())?;
+                writer.write_all(malformed_line(id).as_bytes())?;
                 continue;
             }
             let is_busy = random(id, "busy").is_multiple_of(100);
@@ -90,7 +95,7 @@ impl Input {
             writer.write_all(line(id, account, cents).as_bytes())?;
         }
         writer.into_inner()?.sync_all()?;
-        Ok(Self { file, records, expected })
+        Ok(Self { location: file.path().display().to_string(), file, records, expected })
     }
 }
 
@@ -104,8 +109,12 @@ pub(crate) fn line(id: u64, account: u64, cents: i64) -> String {
     )
 }
 
+pub(crate) fn malformed_line(id: u64) -> String {
+    line(id, 0, 0).replace("\"cents\":0", "\"cents\":\"none\"")
+}
+
 /// The same in every run.
-fn random(id: u64, purpose: &str) -> u64 {
+pub(crate) fn random(id: u64, purpose: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
     (id, purpose).hash(&mut hasher);
     hasher.finish()

@@ -1,104 +1,82 @@
-//! The time from the append of a line until another session sees its payment.
+//! The time from the append of a record until another session sees it, on a slow network.
 
-use std::{
-    io::Write as _,
-    process::Stdio,
-    thread,
-    time::{Duration, Instant},
-};
+use std::{fmt, time::Duration};
 
-use anyhow::{Context as _, Result, ensure};
-use ratified_compare::{Background, Options, Report, median};
-use tempfile::NamedTempFile;
+use anyhow::{Context as _, Result};
+use ratified_compare::{Ratio, Report, median};
 
 use crate::{
-    database::{Database, Session},
-    input::{BUSY_ACCOUNT, Expected, line},
+    live::{Live, Setup, take_round_trips},
+    options::Options,
 };
 
-/// 200 records a second.
-const INTERVAL: Duration = Duration::from_millis(5);
-const RECORDS: u64 = 1_600;
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
-const TIMEOUT: Duration = Duration::from_secs(30);
+const ROUND_TRIP: Duration = Duration::from_millis(2);
+/// Records a second.
+const RATES: [u32; 2] = [10, 1000];
+/// The first commits prepare statements and open connections.
+const WARM_UP_COMMITS: usize = 3;
+const TARGET: f64 = 1.5;
 
-pub(crate) fn run(database: &Database, options: &Options, report: &mut Report) -> Result<()> {
-    let mut p50s = Vec::new();
-    let mut p99s = Vec::new();
+pub(crate) fn run(setup: Setup<'_>, options: &Options, report: &mut Report) -> Result<()> {
+    let mut rounds = RATES.map(|_| Vec::new());
     for round in 1..=options.rounds {
-        let latencies = measure(database, options.rows.unwrap_or(RECORDS))?;
-        let p99 = p99(&latencies)?;
-        let p50 = median(latencies);
-        eprintln!("round {round}/{}, stream: p50 {p50:.0} ms, p99 {p99:.0} ms", options.rounds);
-        p50s.push(p50);
-        p99s.push(p99);
+        let job = measure(setup, "follow", options)?;
+        let by_hand = measure(setup, "follow-loop", options)?;
+        for ((rounds, rate), (job, by_hand)) in rounds.iter_mut().zip(RATES).zip(job.into_iter().zip(by_hand)) {
+            eprintln!("round {round}/{}, {rate} a second: job {job}; loop {by_hand}", options.rounds);
+            rounds.push((job, by_hand));
+        }
     }
-    println!("{}, stream, p50 in ms: {:.2}", database.name, median(p50s));
-    report.at_most(&format!("{}, stream, p99 in ms", database.name), median(p99s), 250.0);
+    for (rounds, rate) in rounds.iter().zip(RATES) {
+        let name = format!("{setup}, {rate} records a second");
+        let job = Run::medians(rounds.iter().map(|(job, _)| job));
+        let by_hand = Run::medians(rounds.iter().map(|(_, by_hand)| by_hand));
+        println!("{name}: job {job}; loop {by_hand}");
+        let relative =
+            |figure: fn(&Run) -> f64| Ratio::of(rounds.iter().map(|(job, by_hand)| figure(job) / figure(by_hand)));
+        report.cost(&format!("{name}, p50 relative to the loop"), relative(|run| run.p50_ms), TARGET);
+        report.cost(&format!("{name}, p99 relative to the loop"), relative(|run| run.p99_ms), TARGET);
+    }
     Ok(())
 }
 
-pub(crate) fn p99(samples: &[f64]) -> Result<f64> {
-    let mut sorted = samples.to_vec();
-    sorted.sort_by(f64::total_cmp);
-    sorted.get(sorted.len() * 99 / 100).copied().context("no samples")
+struct Run {
+    p50_ms: f64,
+    p99_ms: f64,
+    /// Per commit.
+    round_trips: f64,
 }
 
-/// Returns the latency of each record in milliseconds.
-fn measure(database: &Database, records: u64) -> Result<Vec<f64>> {
-    database.reset();
-    let mut file = NamedTempFile::with_suffix(".jsonl")?;
-    let _job = Background(database.command(file.path(), &["each", "follow"]).stdout(Stdio::null()).spawn()?);
-    let mut stream = Stream::new(database, INTERVAL, |line| Ok(file.write_all(line.as_bytes())?))?;
-    // The first record waits for the job to start, so it is not a sample.
-    stream.send(1)?;
-    let latencies = stream.send(usize::try_from(records)?)?;
-    stream.check(database)?;
-    Ok(latencies)
+impl Run {
+    fn medians<'a>(runs: impl Iterator<Item = &'a Self> + Clone) -> Self {
+        let of = |figure: fn(&Self) -> f64| median(runs.clone().map(figure));
+        Self { p50_ms: of(|run| run.p50_ms), p99_ms: of(|run| run.p99_ms), round_trips: of(|run| run.round_trips) }
+    }
 }
 
-/// Each payment adds one cent to the same account, so its balance is the number of visible records.
-pub(crate) struct Stream<F> {
-    append: F,
-    interval: Duration,
-    session: Session,
-    appended: Vec<Instant>,
-    /// How often the balance was seen to change.
-    pub(crate) commits: u32,
+impl fmt::Display for Run {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "p50 {:.1} ms, p99 {:.1} ms, {:.1} round trips", self.p50_ms, self.p99_ms, self.round_trips)
+    }
 }
 
-impl<F: FnMut(String) -> Result<()>> Stream<F> {
-    pub(crate) fn new(database: &Database, interval: Duration, append: F) -> Result<Self> {
-        Ok(Self { append, interval, session: database.connect()?, appended: Vec::new(), commits: 0 })
+/// Starts the program once, and returns a run at each rate.
+fn measure(setup: Setup<'_>, mode: &str, options: &Options) -> Result<Vec<Run>> {
+    let (meter, command) = setup.database.metered(ROUND_TRIP);
+    let mut live = Live::start(setup, setup.source.pipe()?, command, mode)?;
+    for _ in 0..WARM_UP_COMMITS {
+        live.send(1, Duration::ZERO)?;
     }
-
-    pub(crate) fn check(&self, database: &Database) -> Result<()> {
-        let mut expected = Expected::default();
-        expected.add(BUSY_ACCOUNT, i64::try_from(self.appended.len())?);
-        database.check(&expected)
+    let mut runs = Vec::new();
+    for rate in RATES {
+        meter.take();
+        live.commits = 0;
+        let records = (options.seconds * f64::from(rate)).ceil() as usize;
+        let mut latencies = live.send(records, Duration::from_secs(1) / rate)?;
+        let round_trips = take_round_trips(&meter) / f64::from(live.commits);
+        latencies.sort_by(f64::total_cmp);
+        let p99_ms = *latencies.get(records * 99 / 100).context("no samples")?;
+        runs.push(Run { p50_ms: median(latencies), p99_ms, round_trips });
     }
-
-    /// Appends records at a fixed rate, and polls the balance until all are visible.
-    pub(crate) fn send(&mut self, records: usize) -> Result<Vec<f64>> {
-        let query = format!("SELECT cents FROM balances WHERE account = {BUSY_ACCOUNT}");
-        let first = self.appended.len();
-        let mut due = Instant::now();
-        let mut latencies = Vec::new();
-        while latencies.len() < records {
-            while self.appended.len() < first + records && due <= Instant::now() {
-                let line = line(u64::try_from(self.appended.len())?, BUSY_ACCOUNT, 1);
-                self.appended.push(Instant::now());
-                (self.append)(line)?;
-                due += self.interval;
-            }
-            let visible = usize::try_from(self.session.run(&query)?.context("the account does not exist")?)?;
-            let new = self.appended.get(first + latencies.len()..visible);
-            let new = new.with_context(|| format!("the balance is {visible} after {} records", self.appended.len()))?;
-            self.commits += u32::from(!new.is_empty());
-            latencies.extend(new.iter().map(|appended| appended.elapsed().as_secs_f64() * 1000.0));
-            ensure!(due.elapsed() < TIMEOUT, "only {visible} records are visible {TIMEOUT:?} after the last append");
-            thread::sleep(POLL_INTERVAL);
-        }
-        Ok(latencies)
-    }
+    live.finish().map(|()| runs)
 }

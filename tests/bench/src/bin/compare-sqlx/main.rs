@@ -1,85 +1,150 @@
-//! A job with `SqlSink` adds payments to balances, on PostgreSQL and MariaDB. `--only` selects drivers, handlers and
-//! parts.
+//! Jobs with `SqlSink` and `PostgresSink` beside hand-written loops, on PostgreSQL and MariaDB. `--only` selects parts,
+//! drivers, handlers, sources, sinks and places of state.
 
 mod backlog;
+mod commits;
 mod database;
 mod feed;
+mod idle;
 mod input;
 mod latency;
+mod live;
+mod options;
+mod source;
 
 use std::{
     thread,
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, Result, anyhow};
-use ratified_compare::{Options, Report, Sample, measure};
+use anyhow::{Result, anyhow, bail};
+use ratified_compare::{Report, Sample, measure, parse_with_parts};
 
 use self::{
+    commits::Place,
     database::Database,
     input::{BUSY_ACCOUNT, Defects, Input},
+    live::{Setup, Sink},
+    options::Options,
+    source::{Broker, Source},
 };
 
 /// The first two use sqlx 0.9, and the others PostgreSQL.
 const DRIVERS: [&str; 5] = ["postgres", "mariadb", "sqlx08", "deadpool", "tokio-postgres"];
-const PARTS: [&str; 9] =
-    ["throughput", "feed", "commits", "per-input", "distant", "letters", "latency", "rejections", "contention"];
+const PARTS: [&str; 11] = [
+    "throughput",
+    "feed",
+    "distant",
+    "rejections",
+    "contention",
+    "letters",
+    "letter-trips",
+    "per-input",
+    "latency",
+    "idle",
+    "log-bytes",
+];
 const HANDLERS: [&str; 2] = ["each", "batch"];
 /// The pause between two updates of the other session.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(20);
 
 fn main() -> Result<()> {
-    let options = Options::with_parts(&[&DRIVERS[..], &HANDLERS, &PARTS].concat());
-    let parts = options.selected(&PARTS);
+    let groups = [&DRIVERS[..], &HANDLERS, &Source::NAMES, &Sink::NAMES, &Place::NAMES, &PARTS];
+    let options: Options = parse_with_parts(&groups.concat());
+    let broker = Broker::default();
+    let sources: Vec<_> = options.selected(&Source::NAMES).iter().map(|name| Source::named(name, &broker)).collect();
     let mut report = Report::default();
     for driver in options.selected(&DRIVERS) {
-        let database = Database::start(driver)?;
-        for handler in options.selected(&HANDLERS) {
-            let job = Job { database: &database, options: &options, handler };
-            if parts.contains(&"throughput") {
-                backlog::throughput(&database, handler, &options, &mut report)?;
+        let mut database = Database::start(driver)?;
+        for part in options.selected(&PARTS) {
+            // The log slows MariaDB down, so this part is the last.
+            if part == "log-bytes" {
+                database.start_log();
             }
-            if parts.contains(&"feed") {
-                feed::backlog(&database, handler, &options, &mut report)?;
+            let started = Instant::now();
+            for handler in options.selected(&HANDLERS) {
+                run_with_handler(
+                    part,
+                    &Job { database: &database, options: &options, handler },
+                    &sources,
+                    &mut report,
+                )?;
             }
-            if parts.contains(&"distant") && handler == "batch" {
-                backlog::distant(&database, handler, &options)?;
+            for &source in &sources {
+                run_with_source(part, &database, source, &options, &mut report)?;
             }
-            if parts.contains(&"letters") && driver == "postgres" {
-                backlog::letters(&database, handler, &options, &mut report)?;
-            }
-            if parts.contains(&"rejections") {
-                job.rejections(&mut report)?;
-            }
-            if parts.contains(&"contention") {
-                job.contention(0, &mut report)?;
-                job.contention(1, &mut report)?;
-            }
-        }
-        if parts.contains(&"per-input") {
-            backlog::per_input(&database, &options, &mut report)?;
-        }
-        if parts.contains(&"commits") && driver != "mariadb" {
-            feed::commits(&database, &options, &mut report)?;
-        }
-        if parts.contains(&"latency") {
-            latency::run(&database, &options, &mut report)?;
+            eprintln!("{driver}, {part}: finished after {:.0?}", started.elapsed());
         }
     }
     report.finish()
 }
 
-/// The output of a job.
+/// Does nothing if the part does not compare handlers.
+fn run_with_handler(part: &str, job: &Job<'_>, sources: &[Source<'_>], report: &mut Report) -> Result<()> {
+    let Job { database, options, handler } = *job;
+    match part {
+        "throughput" => backlog::throughput(database, handler, options, report)?,
+        "feed" => feed::backlog(database, handler, options, report)?,
+        "distant" if handler == "batch" => backlog::distant(database, handler, options)?,
+        "rejections" => job.rejections(report)?,
+        "contention" => {
+            job.contention(0, report)?;
+            job.contention(1, report)?;
+        }
+        "letters" if database.name == "postgres" => {
+            for &source in sources.iter().filter(|source| !matches!(source, Source::WebSocket)) {
+                backlog::letters(database, source, handler, options, report)?;
+            }
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Does nothing if the part compares handlers, or does not support this source.
+fn run_with_source(
+    part: &str,
+    database: &Database,
+    source: Source<'_>,
+    options: &Options,
+    report: &mut Report,
+) -> Result<()> {
+    let is_websocket = matches!(source, Source::WebSocket);
+    let places: Vec<_> = options.selected(&Place::NAMES).into_iter().map(Place::named).collect();
+    for sink in options.selected(&Sink::NAMES).into_iter().map(Sink::named) {
+        // `PostgresSink` has its own driver, so it runs only once.
+        if sink == Sink::Table && (database.name != "postgres" || is_websocket) {
+            continue;
+        }
+        let setup = Setup { database, sink, source };
+        match part {
+            "latency" => latency::run(setup, options, report)?,
+            "idle" => idle::run(setup, report)?,
+            _ if is_websocket => {}
+            "log-bytes" => commits::log_bytes(setup, &places, options, report)?,
+            "letter-trips" if sink == Sink::Sql => commits::letter_round_trips(setup, options, report)?,
+            "per-input" if sink == Sink::Sql => backlog::per_input(database, source, options, report)?,
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// The output of `sqlx_load`.
 #[derive(Clone, Copy, Default)]
 struct Counts {
     commits: u64,
     calls: u64,
+    /// Since the first record.
+    seconds: f64,
 }
 
 impl Counts {
     fn of(sample: &Sample) -> Result<Self> {
-        let (commits, calls) = sample.stdout.split_once(' ').context("the job printed no counts")?;
-        Ok(Self { commits: commits.parse()?, calls: calls.parse()? })
+        let [commits, calls, seconds] = sample.stdout.split(' ').collect::<Vec<_>>()[..] else {
+            bail!("the program printed no counts");
+        };
+        Ok(Self { commits: commits.parse()?, calls: calls.parse()?, seconds: seconds.parse()? })
     }
 }
 
@@ -111,7 +176,7 @@ impl Job<'_> {
             let input = Input::write(records, Defects { overdrafts: rejected_percent, ..Defects::default() })?;
             let sample = run(&input)?;
             if self.options.rows.is_some() || sample.seconds > 0.8 * seconds {
-                let Counts { commits, calls } = Counts::of(&sample)?;
+                let Counts { commits, calls, .. } = Counts::of(&sample)?;
                 let rejected = input.expected.rejected;
                 println!(
                     "{}: {records} records, {rejected} rejected, {commits} commits, {calls} calls, {sample}",
@@ -147,7 +212,7 @@ impl Job<'_> {
         self.database.reset();
         let mut session = self.database.connect()?;
         let update = format!("UPDATE balances SET cents = cents + 1 WHERE account = {BUSY_ACCOUNT}");
-        let command = self.database.command(input.file.path(), &[self.handler, "job"]);
+        let command = self.database.command(&input.location, &[self.handler, "job"]);
         let mut expected = input.expected.clone();
         let mut longest = Duration::ZERO;
         let sample = thread::scope(|scope| {

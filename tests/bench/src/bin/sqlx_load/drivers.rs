@@ -8,35 +8,40 @@ use ratified::{
     sinks::sql::{Driver, HandlerFuture, TokioPostgres},
 };
 
-use crate::Payment;
+use crate::{Payment, input::Offsets};
 
 const ADD: &str = "UPDATE balances SET cents = cents + $1 WHERE account = $2";
 const ADD_BATCH: &str = "UPDATE balances SET cents = cents + amount \
     FROM unnest($1::int8[], $2::int8[]) AS totals (payee, amount) WHERE account = payee";
-const SAVE_OFFSET: &str = "UPDATE offsets SET bytes = $1";
+const SAVE_OFFSET: &str = "UPDATE offsets SET next_offset = $1 WHERE part = $2";
+const SAVE_OFFSETS: &str = "UPDATE offsets SET next_offset = moved_to \
+    FROM unnest($1::int4[], $2::int8[]) AS moves (moved, moved_to) WHERE part = moved";
 
 pub(crate) trait Statements: Driver {
     /// Uses the statement for a batch if there are several payments.
     fn add<'a>(db: Self::Db<'a>, payments: &'a [Payment]) -> HandlerFuture<'a>;
 
+    /// Updates the offset rows with one statement.
+    fn save(db: Self::Db<'_>, offsets: Offsets) -> HandlerFuture<'_>;
+
     /// One transaction of the hand-written loop.
     async fn by_hand(&self, calls: impl Iterator<Item = Call>) -> Result<(), BoxError>;
 }
 
-/// The payments of one statement, and the offset after them.
-pub(crate) type Call = Result<(Vec<Payment>, i64), BoxError>;
+/// The payments of one statement, and the offsets after them.
+pub(crate) type Call = Result<(Vec<Payment>, Offsets), BoxError>;
 
 macro_rules! sqlx_loop {
-    ($sqlx:ident, $save_offset:expr) => {
+    () => {
         async fn by_hand(&self, calls: impl Iterator<Item = Call>) -> Result<(), BoxError> {
             let mut transaction = self.begin().await?;
-            let mut offset = 0;
+            let mut offsets = Offsets::new();
             for call in calls {
-                let (payments, end) = call?;
+                let (payments, ends) = call?;
                 Self::add(&mut transaction, &payments).await?;
-                offset = end;
+                offsets.extend(ends);
             }
-            $sqlx::query($save_offset).bind(offset).execute(&mut *transaction).await?;
+            Self::save(&mut transaction, offsets).await?;
             Ok(transaction.commit().await?)
         }
     };
@@ -55,7 +60,17 @@ macro_rules! sqlx_postgres {
                 Box::pin(async move { Ok(query.execute(db).await.map(drop)?) })
             }
 
-            sqlx_loop!($sqlx, SAVE_OFFSET);
+            fn save(db: Self::Db<'_>, offsets: Offsets) -> HandlerFuture<'_> {
+                let query = match columns(offsets) {
+                    (parts, offsets) if parts.len() > 1 => $sqlx::query(SAVE_OFFSETS).bind(parts).bind(offsets),
+                    (parts, offsets) => {
+                        $sqlx::query(SAVE_OFFSET).bind(offsets.first().copied()).bind(parts.first().copied())
+                    }
+                };
+                Box::pin(async move { Ok(query.execute(db).await.map(drop)?) })
+            }
+
+            sqlx_loop!();
         }
     };
 }
@@ -78,7 +93,21 @@ impl Statements for sqlx::MySqlPool {
         })
     }
 
-    sqlx_loop!(sqlx, "UPDATE offsets SET bytes = ?");
+    fn save(db: Self::Db<'_>, offsets: Offsets) -> HandlerFuture<'_> {
+        const SAVE_OFFSETS: &str = "UPDATE JSON_TABLE(?, '$[*]' COLUMNS (moved INT PATH '$[0]', moved_to BIGINT PATH \
+            '$[1]')) AS moves JOIN offsets ON part = moved SET next_offset = moved_to";
+        Box::pin(async move {
+            let query = match Vec::from_iter(offsets)[..] {
+                [(part, offset)] => {
+                    sqlx::query("UPDATE offsets SET next_offset = ? WHERE part = ?").bind(offset).bind(part)
+                }
+                ref moves => sqlx::query(SAVE_OFFSETS).bind(serde_json::to_string(moves)?),
+            };
+            Ok(query.execute(db).await.map(drop)?)
+        })
+    }
+
+    sqlx_loop!();
 }
 
 async fn add_with_deadpool(db: &impl deadpool_postgres::GenericClient, payments: &[Payment]) -> Result<(), BoxError> {
@@ -91,21 +120,35 @@ async fn add_with_deadpool(db: &impl deadpool_postgres::GenericClient, payments:
     Ok(())
 }
 
+async fn save_with_deadpool(db: &impl deadpool_postgres::GenericClient, offsets: Offsets) -> Result<(), BoxError> {
+    let (parts, offsets) = columns(offsets);
+    if let ([part], [offset]) = (&parts[..], &offsets[..]) {
+        db.execute(&db.prepare_cached(SAVE_OFFSET).await?, &[offset, part]).await?;
+    } else {
+        db.execute(&db.prepare_cached(SAVE_OFFSETS).await?, &[&parts, &offsets]).await?;
+    }
+    Ok(())
+}
+
 impl Statements for deadpool_postgres::Pool {
     fn add<'a>(db: Self::Db<'a>, payments: &'a [Payment]) -> HandlerFuture<'a> {
         Box::pin(add_with_deadpool(db, payments))
     }
 
+    fn save(db: Self::Db<'_>, offsets: Offsets) -> HandlerFuture<'_> {
+        Box::pin(save_with_deadpool(db, offsets))
+    }
+
     async fn by_hand(&self, calls: impl Iterator<Item = Call>) -> Result<(), BoxError> {
         let mut client = self.get().await?;
         let transaction = client.transaction().await?;
-        let mut offset = 0;
+        let mut offsets = Offsets::new();
         for call in calls {
-            let (payments, end) = call?;
+            let (payments, ends) = call?;
             add_with_deadpool(&transaction, &payments).await?;
-            offset = end;
+            offsets.extend(ends);
         }
-        transaction.execute(&transaction.prepare_cached(SAVE_OFFSET).await?, &[&offset]).await?;
+        save_with_deadpool(&transaction, offsets).await?;
         Ok(transaction.commit().await?)
     }
 }
@@ -123,20 +166,35 @@ impl Statements for TokioPostgres {
         })
     }
 
+    fn save(db: Self::Db<'_>, offsets: Offsets) -> HandlerFuture<'_> {
+        Box::pin(async move {
+            let (parts, offsets) = columns(offsets);
+            if let ([part], [offset]) = (&parts[..], &offsets[..]) {
+                db.query_typed(SAVE_OFFSET, &[(offset, Type::INT8), (part, Type::INT4)]).await?;
+            } else {
+                db.query_typed(SAVE_OFFSETS, &[(&parts, Type::INT4_ARRAY), (&offsets, Type::INT8_ARRAY)]).await?;
+            }
+            Ok(())
+        })
+    }
+
     async fn by_hand(&self, calls: impl Iterator<Item = Call>) -> Result<(), BoxError> {
         // This takes an idle connection without a request.
         let mut connection = self.acquire().await?;
         Self::lend(&mut connection).batch_execute("BEGIN").await?;
-        let mut offset = 0;
+        let mut offsets = Offsets::new();
         for call in calls {
-            let (payments, end) = call?;
+            let (payments, ends) = call?;
             Self::add(Self::lend(&mut connection), &payments).await?;
-            offset = end;
+            offsets.extend(ends);
         }
-        let db = Self::lend(&mut connection);
-        db.query_typed(SAVE_OFFSET, &[(&offset, Type::INT8)]).await?;
-        Ok(db.batch_execute("COMMIT").await?)
+        Self::save(Self::lend(&mut connection), offsets).await?;
+        Ok(Self::lend(&mut connection).batch_execute("COMMIT").await?)
     }
+}
+
+fn columns(offsets: Offsets) -> (Vec<i32>, Vec<i64>) {
+    offsets.into_iter().unzip()
 }
 
 /// The sum for each account. An UPDATE with a join changes a row only once.

@@ -3,17 +3,17 @@
 //! Batches find overdrafts in the program. A single payment leaves them to the table's CHECK, inside a savepoint. The
 //! loop inserts the letters of a transaction with one statement.
 
-use std::{
-    fs::File,
-    io::{BufRead as _, BufReader},
-    slice,
-    sync::atomic::Ordering::Relaxed,
-};
+use std::slice;
 
 use ratified::prelude::*;
 use sqlx::{Acquire as _, PgConnection, PgPool};
 
-use crate::{HANDLER_CALLS, Payment, drivers::Statements as _};
+use crate::{
+    Payment,
+    drivers::Statements as _,
+    input::{Input, Line, Offsets},
+    work,
+};
 
 const OVERDRAFT: &str = "the payment is an overdraft";
 
@@ -25,7 +25,7 @@ pub(crate) struct Sizes {
 
 pub(crate) fn naming_sink(pool: &PgPool) -> SqlSink<PgPool, Payment> {
     SqlSink::batch_with_rejects(pool, "balances", |db, payments: &[Payment], rejects| {
-        HANDLER_CALLS.fetch_add(1, Relaxed);
+        work::count_call();
         Box::pin(async move {
             let mut valid = Vec::new();
             for (index, payment) in payments.iter().enumerate() {
@@ -59,16 +59,16 @@ impl Letters {
     }
 }
 
-pub(crate) async fn checked_loop(pool: &PgPool, file: &str, is_batch: bool, sizes: Sizes) -> Result<(), BoxError> {
-    let mut lines = BufReader::new(File::open(file)?).lines().peekable();
-    let mut offset = 0;
+pub(crate) async fn checked_loop(pool: &PgPool, input: &str, is_batch: bool, sizes: Sizes) -> Result<(), BoxError> {
+    let mut lines = Input::open(input)?.peekable();
     while lines.peek().is_some() {
         let mut transaction = pool.begin().await?;
         let mut letters = Letters::default();
         let mut batch = Vec::new();
+        let mut offsets = Offsets::new();
         for line in lines.by_ref().take(sizes.per_commit) {
-            let line = line?;
-            offset += i64::try_from(line.len())? + 1;
+            let Line { text: line, partition, next_offset: offset } = line?;
+            offsets.insert(partition, offset);
             match serde_json::from_str::<Payment>(&line) {
                 Err(error) => letters.add(offset, line, error),
                 Ok(payment) if is_batch && payment.cents < 0 => letters.add(offset, line, OVERDRAFT),
@@ -89,8 +89,9 @@ pub(crate) async fn checked_loop(pool: &PgPool, file: &str, is_batch: bool, size
             PgPool::add(&mut transaction, &batch).await?;
         }
         letters.insert(&mut transaction).await?;
-        sqlx::query("UPDATE offsets SET bytes = $1").bind(offset).execute(&mut *transaction).await?;
+        PgPool::save(&mut transaction, offsets).await?;
         transaction.commit().await?;
     }
+    work::print(0);
     Ok(())
 }

@@ -1,32 +1,33 @@
-//! The programs that `compare-sqlx` measures. Each adds payments to the table `balances`. The arguments are
-//! `DRIVER URL INPUT each|batch MODE`.
+//! The programs that `compare-sqlx` measures. The arguments are `DRIVER URL INPUT WRITER MODE`.
 //!
-//! | Input | Mode | Runs |
-//! |---|---|---|
-//! | A JSON Lines file | `job` | A job, which prints its commits and handler calls |
-//! | | `follow` | The same job on a growing file |
-//! | | `per-input` | The same job with a transaction per input |
-//! | | `checked` | The same job, whose batch handler names overdrafts as its rejects |
-//! | | `loop RECORDS_PER_COMMIT RECORDS_PER_CALL` | A hand-written loop |
-//! | | `checked-loop RECORDS_PER_COMMIT RECORDS_PER_CALL` | A loop that writes dead letters. See `letters.rs` |
-//! | A WebSocket | `feed-job` | A job |
-//! | | `feed-prompt` | A job with an interval of 1 ms |
-//! | | `feed-loop` | A hand-written loop that commits the messages that are ready |
+//! The input is a JSON Lines file, `kafka://BROKERS/TOPIC` or a WebSocket's URL. The writers `each` and `batch` add
+//! payments to the table `balances`, and `table` inserts them into `payments`.
+//!
+//! | Mode | Runs |
+//! |---|---|
+//! | `job` | A job, up to the end of its input |
+//! | `per-input` | The same job with a transaction per input |
+//! | `checked` | The same job, whose batch handler names overdrafts as its rejects |
+//! | `follow` | The same job on a growing input |
+//! | `loop RECORDS_PER_COMMIT RECORDS_PER_CALL` | A hand-written loop |
+//! | `checked-loop RECORDS_PER_COMMIT RECORDS_PER_CALL` | A loop that writes dead letters. See `letters.rs` |
+//! | `follow-loop` | A loop that commits the records that are ready |
+//!
+//! A job has default settings, unless the variables `BENCH_STATE_DIR`, `BENCH_COORDINATOR` or `BENCH_INTERVAL_MS` are
+//! set.
 
 mod drivers;
+mod input;
 mod letters;
+mod loops;
+mod work;
 
-use std::{
-    fs::File,
-    io::{BufRead as _, BufReader},
-    iter, slice,
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
-    time::Duration,
-};
+use std::{env, slice, time::Duration};
 
 use deadpool_postgres::tokio_postgres::NoTls;
-use futures_util::{StreamExt as _, TryStreamExt as _};
+use futures_util::StreamExt as _;
 use ratified::{
+    TwoPhaseSink,
     job::{JobBuilder, JobSource, Page},
     prelude::*,
     sinks::sql::TokioPostgres,
@@ -36,14 +37,12 @@ use tokio_tungstenite::connect_async;
 
 use self::{
     drivers::Statements,
+    input::topic_of,
     letters::{Sizes, checked_loop, naming_sink},
 };
 
 const USAGE: &str = "run this through compare-sqlx";
 const END_OF_FEED: &str = "the feed has closed";
-const MAX_READY_MESSAGES: usize = 5000;
-
-static HANDLER_CALLS: AtomicU64 = AtomicU64::new(0);
 
 #[derive(Clone, Serialize, Deserialize)]
 struct Payment {
@@ -55,21 +54,43 @@ struct Payment {
     reference: String,
 }
 
+/// Runs the job that `$complete` builds from a pipeline. Each kind of input has a pipeline of another type.
+macro_rules! run_job {
+    ($input:expr, $follows:expr, |$pipeline:ident| $complete:expr) => {{
+        let job = Job::named("payments");
+        if let Some((brokers, topic)) = topic_of($input) {
+            let source = KafkaSource::new(Brokers::new(brokers)?, topic, topic)?;
+            let source = if $follows { source } else { source.until_end() };
+            let $pipeline = job.source(source.json::<Payment>());
+            run_to_end($complete).await
+        } else if is_websocket($input) {
+            let $pipeline = job.source(feed($input));
+            run_to_end($complete).await
+        } else {
+            let $pipeline = job.source(JsonLinesSource::<Payment>::new($input).follow($follows));
+            run_to_end($complete).await
+        }
+    }};
+}
+
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
-    let args: Vec<_> = std::env::args().skip(1).collect();
+    let args: Vec<_> = env::args().skip(1).collect();
     let args: Vec<_> = args.iter().map(String::as_str).collect();
     match args.as_slice() {
         ["mariadb", url, rest @ ..] => run(&sqlx::MySqlPool::connect(url).await?, rest).await,
+        ["postgres", url, input, "table", "follow"] => {
+            let sink = PostgresSink::table(&Database::new(url)?, "payments");
+            run_job!(input, true, |pipeline| pipeline.sink(sink))
+        }
+        ["postgres", url, input, "table", "follow-loop"] => loops::follow_into_table(url, input).await,
         ["postgres", url, input, handler, "checked-loop", per_commit, per_call] => {
             let sizes = Sizes { per_commit: per_commit.parse()?, per_call: per_call.parse()? };
             checked_loop(&sqlx::PgPool::connect(url).await?, input, *handler == "batch", sizes).await
         }
         ["postgres", url, input, "batch", "checked"] => {
             let pool = sqlx::PgPool::connect(url).await?;
-            let summary = job(&pool, JsonLinesSource::new(input), naming_sink(&pool)).run().await?;
-            println!("{} {}", summary.commits, HANDLER_CALLS.load(Relaxed));
-            Ok(())
+            job(&pool, input, false, naming_sink(&pool)).await
         }
         ["postgres", url, rest @ ..] => run(&sqlx::PgPool::connect(url).await?, rest).await,
         ["sqlx08", url, rest @ ..] => run(&sqlx08::PgPool::connect(url).await?, rest).await,
@@ -87,49 +108,56 @@ async fn main() -> Result<(), BoxError> {
 async fn run<D: Statements>(pool: &D, args: &[&str]) -> Result<(), BoxError> {
     let [input, handler, mode @ ..] = args else { return Err(USAGE.into()) };
     let is_batch = *handler == "batch";
-    let sink = sink(pool, is_batch).transaction_per_input(mode == ["per-input"]);
-    let result = match mode {
+    match mode {
         ["job" | "per-input" | "follow"] => {
-            job(pool, JsonLinesSource::new(input).follow(mode == ["follow"]), sink).run().await
+            let sink = sink(pool, is_batch).transaction_per_input(mode == ["per-input"]);
+            job(pool, input, mode == ["follow"], sink).await
         }
-        ["feed-job"] => job(pool, feed(input), sink).run().await,
-        ["feed-prompt"] => job(pool, feed(input), sink).checkpoint_interval(Duration::from_millis(1)).run().await,
-        ["loop", per_commit, per_call] => return file_loop(pool, input, per_commit.parse()?, per_call.parse()?).await,
-        ["feed-loop"] => return feed_loop(pool, input, is_batch).await,
-        _ => return Err(USAGE.into()),
-    };
-    match result {
-        Err(error) if error.to_string().contains(END_OF_FEED) => {}
-        result => println!("{} {}", result?.commits, HANDLER_CALLS.load(Relaxed)),
+        ["loop", per_commit, per_call] => loops::backlog(pool, input, per_commit.parse()?, per_call.parse()?).await,
+        ["follow-loop"] if is_websocket(input) => loops::websocket(pool, input, is_batch).await,
+        ["follow-loop"] => loops::follow(pool, input).await,
+        _ => Err(USAGE.into()),
     }
-    Ok(())
 }
 
 fn sink<D: Statements>(pool: &D, is_batch: bool) -> SqlSink<D, Payment> {
     if is_batch {
         SqlSink::batch(pool, "balances", |db, payments: &[Payment]| {
-            HANDLER_CALLS.fetch_add(1, Relaxed);
+            work::count_call();
             D::add(db, payments)
         })
     } else {
         SqlSink::each(pool, "balances", |db, payment: &Payment| {
-            HANDLER_CALLS.fetch_add(1, Relaxed);
+            work::count_call();
             D::add(db, slice::from_ref(payment))
         })
     }
 }
 
-fn job<D: Statements, J: JobSource<Value = Payment>>(
-    pool: &D,
-    source: J,
-    sink: SqlSink<D, Payment>,
-) -> JobBuilder<J, Direct<SqlSink<D, Payment>>> {
-    Job::named("payments")
-        .source(source)
-        .sink(sink)
-        .dead_letters(SqlSink::dead_letters(pool, "rejects"))
-        .require_position(false)
-        .state_in_destination()
+async fn job<D: Statements>(pool: &D, input: &str, follows: bool, sink: SqlSink<D, Payment>) -> Result<(), BoxError> {
+    run_job!(input, follows, |pipeline| pipeline.sink(sink).dead_letters(SqlSink::dead_letters(pool, "rejects")))
+}
+
+async fn run_to_end(job: JobBuilder<impl JobSource, impl TwoPhaseSink>) -> Result<(), BoxError> {
+    let mut job = job.require_position(false);
+    if let Ok(dir) = env::var("BENCH_STATE_DIR") {
+        job = job.state_dir(dir);
+    }
+    if let Ok(url) = env::var("BENCH_COORDINATOR") {
+        job = job.coordinator(url);
+    }
+    if let Ok(millis) = env::var("BENCH_INTERVAL_MS") {
+        job = job.checkpoint_interval(Duration::from_millis(millis.parse()?));
+    }
+    match job.run().await {
+        Err(error) if error.to_string().contains(END_OF_FEED) => {}
+        result => work::print(result?.commits),
+    }
+    Ok(())
+}
+
+fn is_websocket(input: &str) -> bool {
+    input.starts_with("ws://")
 }
 
 /// The server accepts one connection, so the cursor is not needed.
@@ -149,38 +177,4 @@ fn feed(url: &str) -> StreamSource<Payment, i64> {
             }))
         }
     })
-}
-
-async fn feed_loop(pool: &impl Statements, url: &str, is_batch: bool) -> Result<(), BoxError> {
-    let messages = connect_async(url).await?.0.try_take_while(|message| std::future::ready(Ok(!message.is_close())));
-    let mut chunks = messages.try_ready_chunks(MAX_READY_MESSAGES);
-    while let Some(ready) = chunks.try_next().await? {
-        let calls = ready.chunks(if is_batch { MAX_READY_MESSAGES } else { 1 }).map(|messages| {
-            let payments = messages.iter().map(|message| Ok(serde_json::from_str(message.to_text()?)?));
-            let payments = payments.collect::<Result<Vec<Payment>, BoxError>>()?;
-            let offset = payments.last().map_or(0, |payment| payment.id);
-            Ok((payments, offset))
-        });
-        pool.by_hand(calls).await?;
-    }
-    Ok(())
-}
-
-async fn file_loop(pool: &impl Statements, file: &str, per_commit: usize, per_call: usize) -> Result<(), BoxError> {
-    let mut lines = BufReader::new(File::open(file)?).lines().peekable();
-    let mut offset = 0;
-    while lines.peek().is_some() {
-        let mut lines = lines.by_ref().take(per_commit);
-        let mut next_call = || {
-            let mut payments = Vec::with_capacity(per_call);
-            for line in lines.by_ref().take(per_call) {
-                let line = line?;
-                offset += i64::try_from(line.len())? + 1;
-                payments.push(serde_json::from_str(&line)?);
-            }
-            Ok((!payments.is_empty()).then_some((payments, offset)))
-        };
-        pool.by_hand(iter::from_fn(|| next_call().transpose())).await?;
-    }
-    Ok(())
 }
