@@ -14,6 +14,8 @@ use crate::{
 };
 
 const SCHEMA: &str = "bench";
+/// Has the control tables of `PostgresSink`.
+const CONTROL_SCHEMA: &str = "ratified";
 const TABLES: &str = "\
     CREATE TABLE balances (account BIGINT PRIMARY KEY, cents BIGINT NOT NULL DEFAULT 0, CHECK (cents >= 0)); \
     CREATE TABLE offsets (part INT PRIMARY KEY, next_offset BIGINT NOT NULL DEFAULT 0); \
@@ -38,7 +40,8 @@ impl Database {
             SqlServer::Postgres(_) => ("CASCADE", "TEXT", "ANALYZE balances"),
             SqlServer::MariaDb(_) => ("", "LONGTEXT", "ANALYZE TABLE balances"),
         };
-        self.server.sql("information_schema", &format!("DROP SCHEMA IF EXISTS {SCHEMA} {cascade}"));
+        let drop = |schema| format!("DROP SCHEMA IF EXISTS {schema} {cascade}");
+        self.server.sql("information_schema", &[SCHEMA, CONTROL_SCHEMA].map(drop).join(";"));
         let rows = |count: u64| Vec::from_iter((0..count).map(|key| format!("({key})"))).join(",");
         let accounts = format!("INSERT INTO balances (account) VALUES {}", rows(ACCOUNTS));
         let offsets = format!("INSERT INTO offsets (part) VALUES {}", rows(PARTITIONS.unsigned_abs().into()));
