@@ -18,8 +18,8 @@ pub use crate::{
     connector::{
         BlockEncoder, BlockFormat, BlockRead, CapabilitiesExt, ChangedInput, CommitRecord, Decider, DirectHooks,
         EncodedBlock, IndexStorage, JobContext, JobInfo, JoiningLetters, LagProbe, LineSample, Notices, PartitionRun,
-        RecordChange, Replacement, Replay, SinkRecordHooks, Slot, SourceHooks, SourceRecordHooks, WrappedCommitter,
-        WrappedWriter, WriterCapabilities, WriterHooks, WriterRecordHooks,
+        Polling, RecordChange, Replacement, Replay, SinkRecordHooks, Slot, SourceHooks, SourceRecordHooks, Wakeup,
+        WrappedCommitter, WrappedWriter, WriterCapabilities, WriterHooks, WriterRecordHooks,
         author::{
             current::{Current, Stage},
             names::{Extension, MAX_EXTENSION_CHARS, MAX_TARGET_CHARS, TargetName, client_checksum, default_target},

@@ -39,6 +39,7 @@ mod half;
 mod interleavings;
 mod job;
 mod job_lists;
+mod latency;
 mod library;
 mod logs;
 mod messages;

@@ -235,6 +235,21 @@ impl Brokers {
         T: FromClientConfigAndContext<C> + Send + Sync + 'static,
         C: ClientContext + 'static,
     {
+        self.connect_with(config, context, client, |_| {})
+    }
+
+    /// Like [`connect`](Self::connect). `prepare` gets the client before it is shared.
+    pub(crate) fn connect_with<T, C>(
+        &self,
+        config: &ClientConfig,
+        context: C,
+        client: fn(&T) -> &Client<C>,
+        prepare: impl FnOnce(&mut T),
+    ) -> Result<Arc<T>, DriverError>
+    where
+        T: FromClientConfigAndContext<C> + Send + Sync + 'static,
+        C: ClientContext + 'static,
+    {
         let is = |property, value| config.get(property).is_some_and(|set| set.eq_ignore_ascii_case(value));
         let needs_token = is("sasl.mechanism", "OAUTHBEARER") || is("sasl.mechanisms", "OAUTHBEARER");
         let is_built_in = is("sasl.oauthbearer.method", "oidc") || is("enable.sasl.oauthbearer.unsecure.jwt", "true");
@@ -244,7 +259,9 @@ impl Brokers {
         }
         // Disables OpenSSL's cleanup at exit, on platforms where that has not happened at load time.
         crate::ffi::skip_openssl_cleanup();
-        let created = Arc::new(config.create_with_context(context)?);
+        let mut created = config.create_with_context(context)?;
+        prepare(&mut created);
+        let created = Arc::new(created);
         if let Some(tokens) = &self.tokens {
             tokens.subscribe(&created, client).map_err(|error| DriverError::ClientCreation(error.to_string()))?;
         }

@@ -30,6 +30,7 @@ mod source;
 pub mod sql_tables;
 mod state_store;
 mod unknown_fields;
+mod wakeup;
 mod wrapper;
 
 pub use self::{
@@ -53,6 +54,7 @@ pub use self::{
     source::{PartitionRun, Read, Source, SourceProgress},
     state_store::StateStore,
     unknown_fields::UnknownFields,
+    wakeup::{Polling, Wakeup},
     wrapper::{Wrapped, WrappedCommitter, WrappedWriter, Wrapper},
 };
 pub(crate) use self::{

@@ -48,6 +48,8 @@ pub struct CheckpointHint {
     pub is_per_input: bool,
     /// Whether that also applies to the records of one [`Page`](crate::job::Page).
     pub splits_pages: bool,
+    /// Whether a commit costs the destination little more than its records, so that a prompt job may commit at once.
+    pub(crate) has_cheap_commits: bool,
 }
 
 impl CheckpointHint {
@@ -121,6 +123,7 @@ impl CheckpointHint {
             bytes: self.bytes.max(other.bytes),
             interval: self.interval.max(other.interval),
             is_prompt: self.is_prompt && other.is_prompt,
+            has_cheap_commits: self.has_cheap_commits && other.has_cheap_commits,
             is_per_input: self.is_per_input || other.is_per_input,
             splits_pages: self.splits_pages || other.splits_pages,
             max_interval: self.max_interval.into_iter().chain(other.max_interval).min(),

@@ -28,7 +28,7 @@ use async_trait::async_trait;
 use ratified_runtime::{
     Cause,
     job::{JobInput, JobSource, Read, Source, SourceCapabilities},
-    spi::{JobHooks, LagProbe, SourceHooks},
+    spi::{JobHooks, LagProbe, Polling, SourceHooks, Wakeup},
 };
 use serde::de::DeserializeOwned;
 
@@ -335,6 +335,10 @@ impl<T: DeserializeOwned + Send + 'static> Source for CsvSource<T> {
 impl<T: DeserializeOwned + Send + 'static> SourceHooks<FilePosition> for CsvSource<T> {
     fn lag_probe(&self) -> Option<Arc<dyn LagProbe<FilePosition>>> {
         Some(self.cursor.lag_probe())
+    }
+
+    fn polling(&mut self, _: &Wakeup) -> Polling {
+        Polling::Local
     }
 
     fn clear_cache(&mut self) {

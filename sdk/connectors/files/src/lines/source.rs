@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use ratified_runtime::{
     Cause,
     job::{JobInput, JobSource, Read, Source, SourceCapabilities},
-    spi::{JobHooks, LagProbe, SourceHooks},
+    spi::{JobHooks, LagProbe, Polling, SourceHooks, Wakeup},
 };
 use thiserror::Error;
 
@@ -183,6 +183,10 @@ impl Source for LineSource {
 impl SourceHooks<FilePosition> for LineSource {
     fn lag_probe(&self) -> Option<Arc<dyn LagProbe<FilePosition>>> {
         Some(self.cursor.lag_probe())
+    }
+
+    fn polling(&mut self, _: &Wakeup) -> Polling {
+        Polling::Local
     }
 
     fn clear_cache(&mut self) {

@@ -12,8 +12,8 @@ use ratified_runtime::{
     Cause,
     job::{DeadLetter, JobError, JobInput, JobSource, Read, Relocate, Relocation, Source, SourceCapabilities},
     spi::{
-        BlockFormat, BlockRead, ChangedInput as _, JobHooks, JobInfo, LagProbe, LineSample, Replacement, Replay,
-        Runner, SourceHooks, SourceRecordHooks, at_input,
+        BlockFormat, BlockRead, ChangedInput as _, JobHooks, JobInfo, LagProbe, LineSample, Polling, Replacement,
+        Replay, Runner, SourceHooks, SourceRecordHooks, Wakeup, at_input,
     },
 };
 
@@ -280,6 +280,10 @@ impl<T: Send + 'static> Source for FileSource<T> {
 impl<T: Send + 'static> SourceHooks<FilePosition> for FileSource<T> {
     fn lag_probe(&self) -> Option<Arc<dyn LagProbe<FilePosition>>> {
         Some(self.cursor.lag_probe())
+    }
+
+    fn polling(&mut self, _: &Wakeup) -> Polling {
+        Polling::Local
     }
 
     async fn can_replay(&mut self, from: Option<&FilePosition>, to: &FilePosition) -> Result<Replay, Cause> {

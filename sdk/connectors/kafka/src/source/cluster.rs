@@ -70,7 +70,11 @@ impl Cluster {
         let mut config = consumer_config(&brokers, &settings.group);
         enable_debug_log(&mut config, "topic");
         let context = EventContext { topic: topic.clone(), debug_log: brokers.debug_log.clone(), ..Default::default() };
-        let consumer = brokers.connect(&config, context, Consumer::client);
+        let consumer = brokers.connect_with(&config, context, Consumer::client, |consumer| {
+            if let Some(wakeup) = settings.wakeup.clone() {
+                consumer.set_nonempty_callback(move || wakeup.wake());
+            }
+        });
         let consumer = consumer.map_err(|error| cannot("create a Kafka consumer", &error))?;
         let cluster = Self {
             consumer: Arc::new(AutoClose::new(consumer)),

@@ -265,6 +265,7 @@ impl KafkaSource {
             group_offsets: None,
             shared_offsets: SharedOffsets::default(),
             retentions: Retentions::default(),
+            wakeup: None,
         };
         Ok(Self::with_settings(settings))
     }

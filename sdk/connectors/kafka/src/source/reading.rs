@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use ratified_runtime::{
     Cause,
     job::{DeadLetter, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
-    spi::{LagProbe, PartitionRun, Replay, SourceHooks, SourceRecordHooks},
+    spi::{LagProbe, PartitionRun, Polling, Replay, SourceHooks, SourceRecordHooks, Wakeup},
 };
 
 use super::{
@@ -20,6 +20,8 @@ use super::{
 /// While a backlog remains, a read waits for the next fetch in these steps. A job's idle pause is much longer.
 const FETCH_STEP: Duration = Duration::from_millis(1);
 const FETCH_STEPS: u32 = 50;
+/// Each acknowledgement fetches and commits the group's offsets.
+const ACKNOWLEDGEMENT_GAP: Duration = Duration::from_millis(100);
 /// A takeover does not wait longer for a sample of records.
 const PREVIEW_TIME: Duration = Duration::from_secs(2);
 
@@ -191,6 +193,16 @@ impl SourceHooks<KafkaPosition> for KafkaSource {
             settings: Arc::new(self.settings.clone()),
             last_timestamp: self.last_timestamp.clone(),
         }))
+    }
+
+    fn polling(&mut self, wakeup: &Wakeup) -> Polling {
+        self.settings.wakeup = Some(wakeup.clone());
+        Polling::Woken
+    }
+
+    /// In a `KafkaGroup`, the member sends the requests at its own pace.
+    fn acknowledgement_gap(&self) -> Duration {
+        if self.settings.group_offsets.is_some() { Duration::ZERO } else { ACKNOWLEDGEMENT_GAP }
     }
 
     async fn can_replay(&mut self, from: Option<&KafkaPosition>, to: &KafkaPosition) -> Result<Replay, Cause> {

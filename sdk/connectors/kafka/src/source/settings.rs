@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use ratified_runtime::Cause;
+use ratified_runtime::{Cause, spi::Wakeup};
 use tokio::{sync::Mutex, time::timeout};
 
 use super::{GroupOffsets, Partition, Start, TopicInfo, lag::SharedOffsets, position::Split};
@@ -32,6 +32,8 @@ pub(crate) struct Settings {
     pub(crate) group_offsets: Option<GroupOffsets>,
     pub(crate) shared_offsets: SharedOffsets,
     pub(crate) retentions: Retentions,
+    /// Set by a job. It is signalled when a consumer's empty queue gets a record or an event.
+    pub(crate) wakeup: Option<Wakeup>,
 }
 
 impl Settings {

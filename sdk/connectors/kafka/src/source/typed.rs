@@ -5,6 +5,7 @@
 use std::{
     fmt,
     sync::{Arc, OnceLock},
+    time::Duration,
 };
 
 use async_trait::async_trait;
@@ -12,7 +13,8 @@ use ratified_runtime::{
     Cause,
     job::{DeadLetter, JobInput, JobSource, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
     spi::{
-        CauseExt as _, JobHooks as _, JobInfo, LagProbe, PartitionRun, Replay, SourceHooks, SourceRecordHooks, at_input,
+        CauseExt as _, JobHooks as _, JobInfo, LagProbe, PartitionRun, Polling, Replay, SourceHooks, SourceRecordHooks,
+        Wakeup, at_input,
     },
 };
 
@@ -341,6 +343,14 @@ impl<T: Send + 'static> SourceHooks<KafkaPosition> for KafkaTyped<T> {
 
     fn lag_probe(&self) -> Option<Arc<dyn LagProbe<KafkaPosition>>> {
         self.source.lag_probe()
+    }
+
+    fn polling(&mut self, wakeup: &Wakeup) -> Polling {
+        self.source.polling(wakeup)
+    }
+
+    fn acknowledgement_gap(&self) -> Duration {
+        self.source.acknowledgement_gap()
     }
 
     async fn can_replay(&mut self, from: Option<&KafkaPosition>, to: &KafkaPosition) -> Result<Replay, Cause> {

@@ -1,14 +1,14 @@
 //! The source trait without its types. `Source`, `SourceHooks` and `SourceRecordHooks` document the methods.
 
-use std::{ops::Range, sync::Arc};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 
 use super::{AnyBlockFormat, Batch, BatchSize, Erased, Position, PositionDecoder, typed};
 use crate::{
     connector::{
-        BlockRead, DeadLetter, JobInfo, LagProbe, LineSample, PartitionRun, Read, Relocate, Relocation, Replay, Source,
-        SourceCapabilities, SourceProgress, relocation::Immovable,
+        BlockRead, DeadLetter, JobInfo, LagProbe, LineSample, PartitionRun, Polling, Read, Relocate, Relocation,
+        Replay, Source, SourceCapabilities, SourceProgress, Wakeup, relocation::Immovable,
     },
     error::Cause,
 };
@@ -59,6 +59,8 @@ pub(crate) trait DynSource: Send {
     async fn acknowledge(&mut self, position: &Position) -> Result<(), Cause>;
     fn exclude(&mut self, job: &JobInfo);
     fn lag_probe(&mut self) -> Option<Arc<dyn LagProbe<Position>>>;
+    fn polling(&mut self, wakeup: &Wakeup) -> Polling;
+    fn acknowledgement_gap(&mut self) -> Duration;
     async fn relocate(
         &mut self,
         request: &Relocate,
@@ -197,6 +199,14 @@ impl<Src: Source> DynSource for Erased<Src> {
 
     fn lag_probe(&mut self) -> Option<Arc<dyn LagProbe<Position>>> {
         Some(Arc::new(Erased(self.0.hooks().lag_probe()?)))
+    }
+
+    fn polling(&mut self, wakeup: &Wakeup) -> Polling {
+        self.0.hooks().polling(wakeup)
+    }
+
+    fn acknowledgement_gap(&mut self) -> Duration {
+        self.0.hooks().acknowledgement_gap()
     }
 
     async fn relocate(

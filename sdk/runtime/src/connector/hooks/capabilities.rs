@@ -136,6 +136,12 @@ pub trait CapabilitiesExt: Sized {
     /// Sets `holds_transaction`.
     #[must_use]
     fn holds_transaction(self, holds: bool) -> Self;
+
+    /// Declares that a commit costs the destination little more than its records. A
+    /// [prompt](crate::CheckpointHint::is_prompt) job without a disk then commits up to 200 times a second. Call this
+    /// after [`checkpoint_hint`](Capabilities::checkpoint_hint), which resets it.
+    #[must_use]
+    fn cheap_commits(self, are_cheap: bool) -> Self;
 }
 
 impl CapabilitiesExt for Capabilities {
@@ -277,6 +283,11 @@ impl CapabilitiesExt for Capabilities {
 
     fn holds_transaction(mut self, holds: bool) -> Self {
         self.holds_transaction = holds;
+        self
+    }
+
+    fn cheap_commits(mut self, are_cheap: bool) -> Self {
+        self.checkpoint_hint.has_cheap_commits = are_cheap;
         self
     }
 }

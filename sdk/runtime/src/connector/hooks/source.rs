@@ -1,13 +1,14 @@
 //! The hooks of a source.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 
 use super::NoHooks;
 use crate::{
     connector::{
-        BlockFormat, DeadLetter, EncodedBlock, JobInfo, LineSample, PartitionRun, Read, Replay, Source, SourceProgress,
+        BlockFormat, DeadLetter, EncodedBlock, JobInfo, LineSample, PartitionRun, Polling, Read, Replay, Source,
+        SourceProgress, Wakeup,
     },
     error::Cause,
 };
@@ -28,6 +29,19 @@ pub trait SourceHooks<P: Sync>: Send {
     /// `seek`. With the default, `None`, the lag metrics come from [`progress`](Source::progress).
     fn lag_probe(&self) -> Option<Arc<dyn LagProbe<P>>> {
         None
+    }
+
+    /// Says how the job learns of new input. It is called once, before the first `seek`. A source that returns
+    /// [`Polling::Woken`] keeps a clone of `wakeup`. Default: [`Polling::Remote`].
+    fn polling(&mut self, _wakeup: &Wakeup) -> Polling {
+        Polling::Remote
+    }
+
+    /// The shortest time between two calls of [`acknowledge`](Source::acknowledge) in a job that commits at once, for a
+    /// source whose acknowledgements send requests and are not urgent. A job that ends does not wait for it. Default:
+    /// zero.
+    fn acknowledgement_gap(&self) -> Duration {
+        Duration::ZERO
     }
 
     /// Whether the input after `from` and up to `to` can be read again; `None` is the beginning. A job chooses the

@@ -255,7 +255,8 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     }
 
     /// The time from the end of one checkpoint to the next. By default, a job with a transactional sink commits
-    /// whenever its source has no more input, at most ten times a second. Other sinks choose an interval.
+    /// whenever its source has no more input, at most ten times a second. That is up to 200 times with `SqlSink` or
+    /// `PostgresSink`, if the job keeps its state in the destination. Other sinks choose an interval.
     ///
     /// A changed position is committed even without records. Slow commits are spaced further apart. With the default
     /// interval, so are commits that keep writing dead letters to files.

@@ -190,6 +190,8 @@ impl DynJob {
         if let Some(hint) = sinks.letter_hint() {
             settings.config.set_letter_hint(hint);
         }
+        // Any other job also writes to its disk or its coordinator for each commit.
+        settings.config.has_cheap_commits &= process.is_in_destination;
         let has_embedded_coordinator = process.coordinator.is_none() && !process.is_in_destination;
         let usage = Usage {
             has_commands: process.has_commands || request.is_some(),

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
 
 use super::{
+    acknowledge::Acknowledgements,
     checkpointer::Checkpointer,
     feed::{Feed, Plan},
     policy::CheckpointPolicy,
@@ -38,6 +39,7 @@ pub(in crate::job) struct Attempt<'d> {
     pub(super) policy: CheckpointPolicy<'d>,
     pub(super) checkpoints: Checkpointer<'d>,
     pub(super) timers: Vec<Period>,
+    pub(super) acknowledgements: Acknowledgements<Position>,
     pub(super) published: &'d watch::Sender<Option<Position>>,
     pub(super) witness: Option<&'d Witness>, // Notes commits outside the destination, to reveal its restore.
     pub(super) sink_work: Arc<SinkWork>,     // Times the present work in the sink, for warnings and to date an outage.
@@ -91,6 +93,9 @@ impl Attempt<'_> {
     async fn run_to_end(&mut self) -> Result<Ended, JobError> {
         let result = self.write_through_outages().await;
         self.close_feed().await;
+        if let Err(error) = &result {
+            boxed(self.acknowledge_after(error)).await;
+        }
         if let Err(JobError::Transform(cause)) = &result
             && cause.is_temporary()
             && self.is_supervised
@@ -104,14 +109,14 @@ impl Attempt<'_> {
         self.sink_work.begin();
         self.checkpoints.sink().flush_commits().await?;
         self.sink_work.finish(&self.plan.config.client);
-        self.acknowledge().await?;
+        self.acknowledge_last().await?;
         Ok(ended)
     }
 
     async fn prepare_retry_of_step(&mut self, cause: &Cause) -> Result<(), JobError> {
         // Only this attempt can tell a channel's senders what has become of its commits.
         if !self.rejects.inputs.can_repeat.after_restart() && self.checkpoints.sink().flush_commits().await.is_ok() {
-            self.acknowledge().await?;
+            self.acknowledge_last().await?;
         }
         // A failed timer has no input to name.
         if let Some(position) = cause.position() {
@@ -292,17 +297,5 @@ impl Attempt<'_> {
         self.has_input_ended = false;
         self.policy.restart(Instant::now());
         Ok(())
-    }
-
-    async fn acknowledge(&mut self) -> Result<(), JobError> {
-        // The source may discard acknowledged input, so a commit that is only decided does not count.
-        let Some((txn, position)) = self.checkpoints.take_visible() else { return Ok(()) };
-        // A restore matters only if input can disappear (`witness.rs`). A file that only grows keeps all of it.
-        let may_forget = self.mark.sample.as_ref().is_none_or(|sample| sample.has_earlier_files);
-        if may_forget && let Some((witness, txn)) = self.witness.zip(txn) {
-            witness.record(txn, &position).await;
-        }
-        self.published.send_replace(Some(position.clone()));
-        self.rejects.acknowledge(&position).await
     }
 }

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use crate::{
-    connector::{CheckpointHint, SourceCapabilities},
+    connector::{CheckpointHint, Polling, SourceCapabilities},
     job::{
         DeadLetterBudget, StateStore,
         rejects::{Allowance, Rehearsal, RejectsConfig, Siblings},
@@ -15,6 +15,11 @@ const DEFAULT_INTERVAL: Duration = Duration::from_secs(10);
 const MIN_PAUSE: Duration = Duration::from_micros(100);
 const PROMPT_PAUSE: Duration = Duration::from_millis(10);
 const MAX_PAUSE: Duration = Duration::from_millis(50);
+/// For a local source of a job that commits at once. Tokio's timer adds about a millisecond.
+const LOCAL_PAUSE: Duration = Duration::from_millis(2);
+/// A pause grows to this part of the time for which the source has been idle.
+const IDLE_PER_PAUSE: u32 = 10;
+const IDLE_PER_LOCAL_PAUSE: u32 = 50;
 
 #[derive(Clone)]
 pub(in crate::job) struct JobConfig {
@@ -28,6 +33,8 @@ pub(in crate::job) struct JobConfig {
     pub(in crate::job) has_default_interval: bool,
     /// A checkpoint also ends when the source has no more input.
     pub(in crate::job) is_prompt: bool,
+    /// The sink says so, and the job has neither a disk nor a coordinator, nor letters that need large commits.
+    pub(in crate::job) has_cheap_commits: bool,
     /// The time between commits that suits the dead-letter sink.
     pub(in crate::job) letter_interval: Duration,
     /// Neither the sink nor the user chose a size, so `policy/` derives one from the replay buffer.
@@ -66,6 +73,7 @@ impl JobConfig {
             checkpoint_interval: hint.interval.unwrap_or(DEFAULT_INTERVAL),
             has_default_interval: true,
             is_prompt: hint.is_prompt,
+            has_cheap_commits: hint.has_cheap_commits,
             letter_interval: Duration::ZERO,
             sizes_checkpoints: hint.bytes.is_none(),
             has_default_sizes: true,
@@ -126,14 +134,25 @@ impl JobConfig {
         if !hint.is_prompt {
             // Shorter checkpoints would leave more files of dead letters.
             self.sink_min_write_time = None;
+            self.has_cheap_commits = false;
         }
     }
 
     /// The pause before a source that has been idle for this long is read again. It starts at a small part of the time
     /// between commits, and grows.
-    pub(in crate::job) fn pause_after(&self, idle: Duration) -> Duration {
-        let shortest = if self.is_prompt { PROMPT_PAUSE } else { self.checkpoint_interval / 10 };
-        shortest.max(idle / 10).clamp(MIN_PAUSE, MAX_PAUSE)
+    pub(super) fn pause_after(&self, idle: Duration, polling: Polling) -> Duration {
+        let pause = if self.is_prompt && self.has_cheap_commits && polling == Polling::Local {
+            LOCAL_PAUSE.max(idle / IDLE_PER_LOCAL_PAUSE)
+        } else {
+            let shortest = if self.is_prompt { PROMPT_PAUSE } else { self.checkpoint_interval / 10 };
+            shortest.max(idle / IDLE_PER_PAUSE)
+        };
+        pause.clamp(MIN_PAUSE, MAX_PAUSE)
+    }
+
+    /// Whether a wake-up ends that pause. A job that commits seldom would only get smaller batches from it.
+    pub(super) fn heeds_wakeups(&self, polling: Polling) -> bool {
+        polling != Polling::Remote && self.pause_after(Duration::ZERO, polling) < MAX_PAUSE
     }
 
     /// The time for which the job sizes its checkpoints, unless the program has set a size.
@@ -195,11 +214,27 @@ mod tests {
     #[test]
     fn an_idle_source_is_read_promptly_at_first_and_then_less_often() {
         let mut config = JobConfig::for_sink(CheckpointHint::default().prompt(true));
-        let pauses =
-            |config: &JobConfig| [0, 200, 5000].map(|idle| config.pause_after(Duration::from_millis(idle)).as_millis());
+        let pauses = |config: &JobConfig| {
+            [0, 200, 5000].map(|idle| config.pause_after(Duration::from_millis(idle), Polling::Local).as_millis())
+        };
         assert_eq!(pauses(&config), [10, 20, 50]);
         config.set_checkpoint_interval(Duration::from_millis(1));
         assert_eq!(pauses(&config), [0, 20, 50]);
         assert_eq!(pauses(&JobConfig::for_sink(Default::default())), [50; 3]);
+    }
+
+    #[test]
+    fn only_a_local_source_of_a_job_with_cheap_commits_is_polled_every_few_milliseconds() {
+        let prompt = CheckpointHint::default().prompt(true);
+        let mut config = JobConfig::for_sink(CheckpointHint { has_cheap_commits: true, ..prompt });
+        let pauses = |config: &JobConfig, polling| {
+            [0, 200, 5000].map(|idle| config.pause_after(Duration::from_millis(idle), polling).as_millis())
+        };
+        assert_eq!(pauses(&config, Polling::Remote), [10, 20, 50]);
+        assert_eq!(pauses(&config, Polling::Woken), [10, 20, 50]);
+        config.set_letter_hint(prompt);
+        assert_eq!(pauses(&config, Polling::Local), [2, 4, 50]);
+        config.set_letter_hint(CheckpointHint::default());
+        assert_eq!(pauses(&config, Polling::Local), [10, 20, 50]);
     }
 }

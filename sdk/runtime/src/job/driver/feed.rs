@@ -16,7 +16,7 @@ use super::{
     worker::{Producer, Stage, Worker},
 };
 use crate::{
-    connector::{SourceCapabilities, erased::AnyBlockFormat},
+    connector::{Polling, SourceCapabilities, Wakeup, erased::AnyBlockFormat},
     job::{
         JobError, StopHandle,
         batch::{ReadInfo, Shared},
@@ -34,6 +34,8 @@ const READ_GRACE: Duration = Duration::from_secs(5);
 pub(super) struct Plan<'d> {
     pub(super) config: &'d JobConfig,
     pub(super) source: SourceCapabilities,
+    pub(super) polling: Polling,
+    pub(super) wakeup: Wakeup,
     pub(super) transformation: Shared<Transformation>,
     pub(super) traits: Traits,
     pub(super) history: Shared<History>,
@@ -125,6 +127,8 @@ impl Feed {
         reader.takes_fingerprints = inputs.can_repeat.after_restart();
         reader.counts_partitions = traits.has_letter_sink;
         reader.poll_interval = source.poll_interval;
+        reader.polling = plan.polling;
+        reader.wakeup = plan.wakeup.clone();
         reader.blocks = block_format.map(BlockReads::new);
         let (reader, reading) = Stage::start("ratified-read", reader, config.reads_ahead)?;
 

@@ -10,7 +10,7 @@
 //!    batch.
 //! 4. At a checkpoint, check the budget, flush the sink, and commit its output with the position and the state. See
 //!    `commit/mod.rs` for the protocol.
-//! 5. Acknowledge a position to the source once its output is visible.
+//! 5. Acknowledge a position to the source once its output is visible (`acknowledge.rs`).
 //!
 //! An error ends the attempt and aborts the open transaction. After a temporary error of the source, the attempt first
 //! commits what it has read. The supervisor starts another attempt if the error is temporary. It reopens only while it
@@ -20,6 +20,7 @@
 //! *search* stages a checkpoint again without the inputs that the sink has rejected. `config.allowance` is set only
 //! while the command `skip` runs the driver. Its preview is a *rehearsal*, which aborts every checkpoint.
 
+mod acknowledge;
 mod attempt;
 mod blocks;
 mod checkpoint;
@@ -38,7 +39,7 @@ pub(super) mod witness;
 mod worker;
 mod write;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use ratified_protocol::ClientName;
 use tokio::sync::{Mutex, watch};
@@ -52,7 +53,10 @@ use super::{
 };
 use crate::{
     commit::{DynSinkBuilder, EarlierDestination, OwnedTask},
-    connector::erased::{DynSource, Position},
+    connector::{
+        Polling, Wakeup,
+        erased::{DynSource, Position},
+    },
 };
 
 pub(super) use self::attempt::Attempt;
@@ -77,6 +81,9 @@ pub(super) struct Driver {
     lag_probe: Option<Arc<dyn LagProbe<Position>>>,
     lag_task: Option<OwnedTask>,
     source: SharedSource,
+    polling: Polling,
+    wakeup: Wakeup,
+    acknowledgement_gap: Duration,
     transformation: Shared<Transformation>,
     history: Shared<History>, // Each uncommitted input's number of outputs, to detect a transform's hidden state.
 }
@@ -93,6 +100,9 @@ impl Driver {
     ) -> Self {
         reporter.poll_interval = source.capabilities().poll_interval.unwrap_or_default();
         let lag_probe = source.lag_probe();
+        let wakeup = Wakeup::default();
+        let polling = source.polling(&wakeup);
+        let acknowledgement_gap = if config.has_cheap_commits { source.acknowledgement_gap() } else { Duration::ZERO };
         let source = Arc::new(Mutex::new(source));
         let transformation = Arc::new(Mutex::new(transformation));
         let config = JobConfig { client: client.to_string(), ..config };
@@ -112,6 +122,9 @@ impl Driver {
             lag_task: None,
             config,
             source,
+            polling,
+            wakeup,
+            acknowledgement_gap,
             transformation,
             history: Arc::default(),
         }

@@ -11,7 +11,10 @@ use super::{
     worker::Producer,
 };
 use crate::{
-    connector::erased::{AnyBlockFormat, Batch, BatchSize, DynRead},
+    connector::{
+        Polling, Wakeup,
+        erased::{AnyBlockFormat, Batch, BatchSize, DynRead},
+    },
     error::CauseExt as _,
     job::{
         JobError, StopHandle,
@@ -43,6 +46,7 @@ struct Idle {
     since: Instant,
     /// Counts from the last read, so that a reader which has waited for a commit does not pause again.
     next_read: Instant,
+    is_rate_limited: bool,
 }
 
 pub(super) struct Reader {
@@ -58,6 +62,8 @@ pub(super) struct Reader {
     /// Whether the source may be read a second time.
     pub(super) takes_fingerprints: bool,
     pub(super) poll_interval: Option<Duration>,
+    pub(super) polling: Polling,
+    pub(super) wakeup: Wakeup,
     pub(super) blocks: Option<BlockReads>, // Set if the source can encode records as *blocks* in the sink's format.
     has_ended: bool,
     /// Set while reads find nothing, or are rate limited.
@@ -80,6 +86,8 @@ impl Reader {
             counts_partitions: false,
             takes_fingerprints: false,
             poll_interval: None,
+            polling: Polling::Remote,
+            wakeup: Wakeup::default(),
             blocks: None,
             has_ended: false,
             idle: None,
@@ -107,9 +115,9 @@ impl Reader {
 
     fn idle_at(&self, read_at: Instant) -> Idle {
         let since = self.idle.map_or(read_at, |idle| idle.since);
-        let pause = self.poll_interval.unwrap_or_else(|| self.config.pause_after(read_at - since));
+        let pause = self.poll_interval.unwrap_or_else(|| self.config.pause_after(read_at - since, self.polling));
         let longest = if self.config.allowance.is_some() { Allowance::LONGEST_POLL_INTERVAL } else { LONGEST_PAUSE };
-        Idle { since, next_read: read_at + pause.min(longest) }
+        Idle { since, next_read: read_at + pause.min(longest), is_rate_limited: false }
     }
 
     fn rate_limited(&mut self, now: Instant, wait: Duration) -> Idle {
@@ -122,17 +130,25 @@ impl Reader {
                 "the source is rate limited; waiting {wait:.1?}"
             );
         }
-        Idle { since: now, next_read: now + wait }
+        Idle { since: now, next_read: now + wait, is_rate_limited: true }
+    }
+
+    /// Waits until an idle source is to be read again. Returns `false` if the job was stopped meanwhile.
+    async fn pause(&mut self) -> bool {
+        let Some(idle) = self.idle.filter(|idle| idle.next_read > Instant::now()) else { return true };
+        tokio::select! {
+            biased;
+            () = self.stop.stopped() => false,
+            () = self.wakeup.woken(), if !idle.is_rate_limited && self.config.heeds_wakeups(self.polling) => true,
+            () = tokio::time::sleep_until(idle.next_read) => true,
+        }
     }
 
     /// `None` if a stop has interrupted the read. Its records were never part of a checkpoint.
     async fn read_until_stopped(&mut self) -> Result<Option<Inputs>, JobError> {
         let started = Instant::now();
         let stop = self.stop.clone();
-        if let Some(idle) = self.idle.filter(|idle| idle.next_read >= Instant::now())
-            && tokio::time::timeout_at(idle.next_read, stop.stopped()).await.is_ok()
-        {
-            // A stop ends the pause between polls.
+        if !self.pause().await {
             return Ok(None);
         }
         let read = tokio::select! {
@@ -310,5 +326,27 @@ mod tests {
             read_at_ms.push((reader.read_until_stopped().await.unwrap().unwrap().0.read_at - start).as_millis());
         }
         assert_eq!(read_at_ms, [0, 50, 100, 170]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_wakeup_ends_the_pause_of_a_prompt_job_unless_a_read_sends_a_request() {
+        let rate_limit = || SourceState::RateLimited(Duration::from_secs(1));
+        for (is_prompt, polling, state, expected_ms) in [
+            (true, Polling::Woken, SourceState::Idle, 0),
+            (true, Polling::Local, SourceState::Idle, 0),
+            (true, Polling::Remote, SourceState::Idle, 10),
+            (true, Polling::Woken, rate_limit(), 1000),
+            (false, Polling::Woken, SourceState::Idle, 50),
+        ] {
+            let config = JobConfig::for_sink(crate::CheckpointHint::default().prompt(is_prompt));
+            let pace = Arc::new(Pace::new(&config, None, false));
+            let mut reader = Reader::new(Arc::new(Mutex::new(erase_source(Empty))), config, pace, StopHandle::new());
+            reader.polling = polling;
+            let start = Instant::now();
+            reader.note_state(state, start);
+            reader.wakeup.wake();
+            assert!(reader.pause().await);
+            assert_eq!(start.elapsed().as_millis(), expected_ms, "{polling:?}");
+        }
     }
 }

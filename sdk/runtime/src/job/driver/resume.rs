@@ -4,8 +4,8 @@ use ratified_protocol::ClientName;
 use tokio::time::Instant;
 
 use super::{
-    Driver, attempt::Attempt, checkpointer::Checkpointer, config::JobConfig, feed::Plan, history::History,
-    outage::Reopener, policy::CheckpointPolicy,
+    Driver, acknowledge::Acknowledgements, attempt::Attempt, checkpointer::Checkpointer, config::JobConfig, feed::Plan,
+    history::History, outage::Reopener, policy::CheckpointPolicy,
 };
 use crate::{
     commit::DynJobSink,
@@ -138,6 +138,8 @@ impl<'d> Attempt<'d> {
             plan: Plan {
                 config,
                 source: capabilities,
+                polling: driver.polling,
+                wakeup: driver.wakeup.clone(),
                 transformation,
                 traits,
                 history: driver.history.clone(),
@@ -152,6 +154,7 @@ impl<'d> Attempt<'d> {
             policy,
             checkpoints,
             timers,
+            acknowledgements: Acknowledgements::new(driver.acknowledgement_gap),
             published: &driver.published,
             witness: driver.witness.as_deref(),
             sink_work,

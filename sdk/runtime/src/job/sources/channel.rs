@@ -12,10 +12,11 @@ use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::{
-    connector::{Read, Source, SourceCapabilities, SourceHooks},
+    connector::{Polling, Read, Source, SourceCapabilities, SourceHooks, Wakeup},
     error::Cause,
 };
 
+/// A read waits no longer, because it holds the source.
 const READ_WAIT: Duration = Duration::from_millis(20);
 
 /// Creates a channel that feeds a job from the same process. It buffers up to `capacity` records (at least 1).
@@ -62,8 +63,8 @@ where
     let (started, start) = watch::channel(None);
     let (acknowledged, durable) = watch::channel(None);
     let sender = ChannelSender { records, start, durable, last: None };
-    let (position, read, tracked, copy, kept, repeated) = Default::default();
-    (sender, ChannelSource { waiting, started, acknowledged, position, read, tracked, copy, kept, repeated })
+    let (position, read, tracked, copy, kept, repeated, wakeup) = Default::default();
+    (sender, ChannelSource { waiting, started, acknowledged, position, read, tracked, copy, kept, repeated, wakeup })
 }
 
 /// An error returned by a [`ChannelSender`].
@@ -193,6 +194,7 @@ pub struct ChannelSource<R, P> {
     kept: VecDeque<(P, R)>,
     /// The records to read before those in the channel.
     repeated: VecDeque<Sent<P, R>>,
+    wakeup: Wakeup,
 }
 
 impl<R: Clone, P> ChannelSource<R, P> {
@@ -257,10 +259,10 @@ where
     async fn read(&mut self, max_records: usize) -> Result<Read<R>, Cause> {
         let mut taken = Vec::from_iter(self.repeated.drain(..max_records.min(self.repeated.len())));
         if taken.is_empty() {
-            match tokio::time::timeout(READ_WAIT, self.waiting.recv_many(&mut taken, max_records)).await {
-                Err(_) => return Ok(Read::Idle),
-                Ok(0) => return Ok(Read::End),
-                Ok(_) => {}
+            match self.wakeup.wait_for(READ_WAIT, self.waiting.recv_many(&mut taken, max_records)).await {
+                None => return Ok(Read::Idle),
+                Some(0) => return Ok(Read::End),
+                Some(_) => {}
             }
         }
         self.position = taken.last().map(|(position, ..)| position.clone());
@@ -284,7 +286,8 @@ where
     }
 
     fn capabilities(&self) -> SourceCapabilities {
-        SourceCapabilities { is_read_once: true, ..SourceCapabilities::default() }
+        // A read waits for records, so the job needs no pause.
+        SourceCapabilities { is_read_once: true, ..SourceCapabilities::default() }.poll_interval(Duration::ZERO)
     }
 
     fn describe(&self, position: &Option<P>) -> String {
@@ -314,6 +317,11 @@ where
     R: Send + 'static,
     P: Serialize + DeserializeOwned + Ord + fmt::Debug + Clone + Send + Sync + 'static,
 {
+    fn polling(&mut self, wakeup: &Wakeup) -> Polling {
+        self.wakeup = wakeup.clone();
+        Polling::Woken
+    }
+
     fn note_dead_letter(&mut self, index: u64, reason: String) {
         if let Some(tracked) = self.tracked.get_mut(&index) {
             tracked.delivery = Delivery::DeadLetter(reason);

@@ -4,7 +4,9 @@
 //!   source has caught up. Any other job waits for the interval.
 //! * A *backlog* means that the source has more input: reads are full, it reports a lag, or data arrives fast. The job
 //!   then commits only by size or at the interval.
-//! * Slow commits, a large state and frequent dead letters each lengthen the *gap* between two commits.
+//! * The *gap* between two prompt commits is 100 ms. *Cheap* commits have no gap, but only a limited rate, so a lone
+//!   record never waits.
+//! * Slow commits, a large state and frequent dead letters each lengthen the gap.
 //! * Some sinks *hold a transaction* from their first record on. The job *collects* their output in memory first, and
 //!   commits as soon as the source has caught up, so that the transaction stays short.
 //!
@@ -19,6 +21,10 @@ use tokio::time::Instant;
 use crate::job::driver::config::JobConfig;
 
 const PROMPT_GAP: Duration = Duration::from_millis(100);
+/// Cheap commits are limited to one in this time on average.
+const CHEAP_PERIOD: Duration = Duration::from_millis(5);
+/// They may be this far ahead of that rate.
+const CHEAP_LEAD: Duration = Duration::from_millis(20);
 /// A job works this many times as long as a commit takes before it commits again, up to `MAX_COST_GAP`.
 const COST_FACTOR: u32 = 2;
 const MAX_COST_GAP: Duration = Duration::from_secs(10);
@@ -79,6 +85,7 @@ enum Supply {
 pub(super) struct Cadence {
     interval: Duration,
     is_prompt: bool,
+    has_cheap_commits: bool,
     letter_interval: Duration,
     is_bounded: bool,
     /// `false` if the program has set the size of checkpoints. Several short waits then do not end a checkpoint.
@@ -92,6 +99,8 @@ pub(super) struct Cadence {
     costs: [Duration; 2],
     /// The gap for the size of the state that the last commit wrote. `None` if the program has set the interval.
     state_gap: Option<Duration>,
+    /// A token bucket: each commit moves this time ahead by `CHEAP_PERIOD`, or by the gap for its state.
+    cheap_schedule: Instant,
     /// Each commit with dead letters moves this time ahead by `letter_interval`.
     letter_schedule: Instant,
     had_backlog_at_commit: bool,
@@ -110,6 +119,7 @@ impl Cadence {
         Self {
             interval: config.checkpoint_interval.min(Duration::from_secs(u32::MAX.into())),
             is_prompt: config.is_prompt,
+            has_cheap_commits: config.has_cheap_commits,
             letter_interval: config.letter_interval,
             is_bounded,
             limits_waits: config.has_default_sizes,
@@ -117,6 +127,7 @@ impl Cadence {
             started_at: now,
             costs: [Duration::ZERO; 2],
             state_gap: config.has_default_interval.then_some(Duration::ZERO),
+            cheap_schedule: now,
             letter_schedule: now,
             had_backlog_at_commit: config.is_prompt,
             was_source_slow: false,
@@ -201,7 +212,11 @@ impl Cadence {
     }
 
     fn prompt_at(&self) -> Instant {
-        self.started_at + PROMPT_GAP.max(self.cost_gap())
+        if self.has_cheap_commits && self.cost_gap() < PROMPT_GAP {
+            self.cheap_schedule.checked_sub(CHEAP_LEAD).unwrap_or(self.started_at).max(self.started_at)
+        } else {
+            self.started_at + PROMPT_GAP.max(self.cost_gap())
+        }
     }
 
     fn prompt_with_letters_at(&self) -> Instant {
@@ -219,9 +234,12 @@ impl Cadence {
         collected_bytes >= MAX_COLLECTED_BYTES || (is_large && may_stream)
     }
 
-    /// `cost` is the time that the commit took, without writing its records.
+    /// `cost` is the time that the commit took, without writing its records. `wrote_state` precedes this call.
     pub(super) fn committed(&mut self, now: Instant, cost: Duration, has_letters: bool) {
         self.costs = [cost, self.costs[0]];
+        // Commits by size do not wait for the bucket, so they must not leave it in debt for long.
+        let period = self.state_gap.unwrap_or_default().clamp(CHEAP_PERIOD, PROMPT_GAP);
+        self.cheap_schedule = self.cheap_schedule.clamp(now, now + CHEAP_LEAD) + period;
         self.was_source_slow = self.is_source_slow();
         self.had_backlog_at_commit = self.supply == Supply::Backlog && now < self.caught_up_at() + cost;
         if has_letters {
@@ -282,6 +300,46 @@ mod tests {
         assert_eq!([5, 400, 60_000].map(|cost| gap(&prompt(), cost, row, ROWS)), [100, 800, 10_000]);
         assert_eq!(gap(&prompt(), 5, row, Open::default()), 10_000);
         assert_eq!(gap(&JobConfig::for_sink(CheckpointHint::default()), 5, row, ROWS), 10_000);
+    }
+
+    fn cheap() -> JobConfig {
+        JobConfig { has_cheap_commits: true, ..prompt() }
+    }
+
+    /// The commits in one second of a source that always has another record.
+    fn commits_per_second(cost: u64, state_bytes: u64) -> usize {
+        let start = Instant::now();
+        let mut cadence = Cadence::new(&cheap(), false, start);
+        let mut now = start;
+        let ends = std::iter::repeat_with(|| {
+            cadence.received(now, row(now));
+            now = cadence.due_at(ROWS) + ms(cost);
+            cadence.wrote_state(state_bytes);
+            cadence.committed(now, ms(cost), false);
+            now
+        });
+        ends.take(10_000).filter(|end| (start + ms(1000)..start + ms(2000)).contains(end)).count()
+    }
+
+    #[test]
+    fn cheap_commits_need_no_gap_unless_they_are_slow_or_the_program_sets_one() {
+        assert_eq!([1, 49, 50, 400].map(|cost| gap(&cheap(), cost, row, ROWS)), [0, 0, 100, 800]);
+        assert_eq!(gap(&JobConfig { has_cheap_commits: true, ..every(30) }, 1, row, ROWS), 30);
+    }
+
+    #[test]
+    fn cheap_commits_are_limited_to_200_a_second_and_to_fewer_with_state() {
+        assert_eq!([1, 4, 10].map(|cost| commits_per_second(cost, 0)), [200, 200, 100]);
+        assert_eq!([100, 2 << 10, 16 << 10].map(|bytes| commits_per_second(0, bytes)), [200, 32, 4]);
+    }
+
+    #[test]
+    fn many_commits_by_size_do_not_delay_a_later_record() {
+        let now = Instant::now();
+        let mut cadence = Cadence::new(&cheap(), false, now);
+        (0..1000).for_each(|_| cadence.committed(now, ms(1), false));
+        cadence.received(now, row(now));
+        assert_eq!(cadence.due_at(ROWS), now + CHEAP_PERIOD);
     }
 
     #[test]

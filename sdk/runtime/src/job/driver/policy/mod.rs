@@ -215,8 +215,8 @@ impl<'c> CheckpointPolicy<'c> {
 
     /// Starts the next checkpoint. `sealed` is the last one as it was before its commit.
     pub(super) fn committed(&mut self, now: Instant, sealed: &OpenCheckpoint, cost: Cost) {
-        self.cadence.committed(now, cost.committing, has_letters(sealed));
         self.cadence.wrote_state(cost.state_bytes);
+        self.cadence.committed(now, cost.committing, has_letters(sealed));
         if let Some(limit) = &mut self.write_limit {
             let overhead = cost.total.saturating_sub(cost.writing).min(self.cadence.cost());
             limit.measured(sealed.totals.records_out, cost.writing, overhead);

@@ -14,10 +14,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use async_trait::async_trait;
 use futures_util::{FutureExt as _, Stream, StreamExt as _, TryFutureExt as _, TryStreamExt as _};
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::{
-    task::coop::unconstrained,
-    time::{Instant, timeout},
-};
+use tokio::{task::coop::unconstrained, time::Instant};
 
 pub use self::position::StreamPosition;
 use self::{
@@ -34,7 +31,7 @@ use super::{
     parts::PageSplitter,
 };
 use crate::{
-    connector::SourceHooks,
+    connector::{Polling, SourceHooks, Wakeup},
     error::{BoxError, Cause, CauseExt as _},
     job::{DeadLetter, JobInfo, LagProbe, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
 };
@@ -129,6 +126,7 @@ pub struct StreamSource<R, C = String> {
     wait_since_full_read: Duration,
     bytes_read: u64,
     lag: Arc<Lag>,
+    wakeup: Wakeup,
 }
 
 impl<R: Serialize + 'static, C: Clone + PartialEq + 'static> StreamSource<R, C> {
@@ -156,6 +154,7 @@ impl<R: Serialize + 'static, C: Clone + PartialEq + 'static> StreamSource<R, C> 
             wait_since_full_read: Duration::ZERO,
             bytes_read: 0,
             lag: Arc::default(),
+            wakeup: Wakeup::default(),
         }
     }
 
@@ -255,9 +254,10 @@ impl<R: Record, C: Cursor> StreamSource<R, C> {
         let started = Instant::now();
         // `increasing` has an exact rule for repeated pages.
         self.connection.last_page = self.received.digest.filter(|_| self.assembler.order.is_none());
-        let first = timeout(READ_WAIT, self.connection.next(self.assembler.resume_cursor(&self.received))).await;
+        let next = self.connection.next(self.assembler.resume_cursor(&self.received));
+        let first = self.wakeup.wait_for(READ_WAIT, next).await;
         let waited = started.elapsed();
-        let first = first.ok().or_else(|| self.connection.check_silence().err().map(Err));
+        let first = first.or_else(|| self.connection.check_silence().err().map(Err));
         let pages_behind = self.assembler.pages_behind();
         let (batch, flow, mut ending) = self.take_ready_pages(first, max_records);
         let is_full = batch.has_more && ending.is_none();
@@ -476,6 +476,11 @@ where
 {
     fn exclude(&mut self, own: &JobInfo) {
         self.splitter.splits = own.splits_pages;
+    }
+
+    fn polling(&mut self, wakeup: &Wakeup) -> Polling {
+        self.wakeup = wakeup.clone();
+        Polling::Woken
     }
 
     fn disconnect(&mut self) {
