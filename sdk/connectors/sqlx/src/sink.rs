@@ -371,6 +371,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
             .target(self.control.home.get().map_or(&self.control.table, |home| &home.spelling))
             .tracks_position(self.move_row.is_some() || !self.on_begin.is_empty() || self.after_commit.is_used())
             .idempotent(self.is_idempotent)
+            .cheap_commits(true)
             .notices(self.notices.clone())
             .record_content(json_content::<serde_json::Value>)
             .on_job(move |job| for_job.join(job))

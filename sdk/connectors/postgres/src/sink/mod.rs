@@ -262,7 +262,8 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
             .destination(self.destination())
             .ordered(self.settings.is_keyed())
             .holds_transaction(is_direct)
-            .checkpoint_hint(CheckpointHint::default().records(CHECKPOINT_ROWS).prompt(is_direct));
+            .checkpoint_hint(CheckpointHint::default().records(CHECKPOINT_ROWS).prompt(is_direct))
+            .cheap_commits(is_direct);
         capabilities.targets.extend(self.settings.tables.iter().map(Table::unquoted));
         services::add(capabilities, self.settings.clone())
     }
