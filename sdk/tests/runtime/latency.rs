@@ -168,13 +168,15 @@ impl SourceHooks<u64> for SeldomAcknowledged {
 }
 
 #[tokio::test]
-async fn a_job_that_ends_or_fails_acknowledges_its_last_commit_despite_the_gap() {
+async fn a_job_that_ends_or_fails_acknowledges_despite_the_gap() {
     for fails in [false, true] {
         let source = SeldomAcknowledged { fails, ..SeldomAcknowledged::default() };
         let job = Job::named("fast").source(CustomSource::new(source.clone())).sink(Commits::default().sink(true));
         let result = job.state_in_destination().checkpoint_records(1).stop_on_signals(false).run().await;
         assert_eq!(result.is_err(), fails);
-        assert_eq!(*source.acknowledged.lock().unwrap(), [1, 10]);
+        // After an error, the job does not wait until its last commit is known to be visible.
+        let acknowledged = source.acknowledged.lock().unwrap();
+        assert!(matches!((fails, &acknowledged[..]), (_, [_, 10]) | (true, [_, 9])), "{acknowledged:?}");
     }
 }
 

@@ -1,9 +1,8 @@
 //! How a job learns that an idle source has new input.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use futures_util::future::{Either, select};
-use tokio::{sync::Notify, time::timeout};
+use tokio::sync::Notify;
 
 /// What ends a job's pause after a read that has found nothing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -30,35 +29,5 @@ impl Wakeup {
 
     pub(crate) async fn woken(&self) {
         self.0.notified().await;
-    }
-
-    /// Waits for `input`, and returns `None` after `limit` or a signal.
-    pub(crate) async fn wait_for<T>(&self, limit: Duration, input: impl Future<Output = T>) -> Option<T> {
-        match select(pin!(timeout(limit, input)), pin!(self.woken())).await {
-            Either::Left((input, _)) => input.ok(),
-            Either::Right(_) => None,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::future::{pending, ready};
-
-    use tokio::time::Instant;
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_signal_ends_one_wait_and_does_not_hide_ready_input() {
-        let wakeup = Wakeup::default();
-        let limit = Duration::from_millis(20);
-        let start = Instant::now();
-        wakeup.wake();
-        assert_eq!(wakeup.wait_for(limit, ready(7)).await, Some(7));
-        for elapsed in [Duration::ZERO, limit] {
-            assert_eq!(wakeup.wait_for(limit, pending::<u8>()).await, None);
-            assert_eq!(start.elapsed(), elapsed);
-        }
     }
 }

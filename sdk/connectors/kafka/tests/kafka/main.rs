@@ -40,3 +40,4 @@ mod splits;
 mod standby;
 mod starts;
 mod topics;
+mod wakeups;

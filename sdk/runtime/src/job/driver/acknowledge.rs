@@ -1,4 +1,4 @@
-//! Reports to the source how far the output is visible, and wakes the reader after a commit.
+//! Reports to the source how far the output is visible.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use futures_util::future::join;
 use tokio::time::Instant;
 
 use super::attempt::Attempt;
-use crate::{commit::RuntimeError, job::JobError, redact::escaped};
+use crate::{commit::RuntimeError, connector::Polling, job::JobError, redact::escaped};
 
 /// Keeps the source's gap between two acknowledgements. A later position replaces one that is still waiting.
 pub(super) struct Acknowledgements<P> {
@@ -31,20 +31,16 @@ impl<P> Acknowledgements<P> {
 impl Attempt<'_> {
     /// A position that has to wait is acknowledged by a later call. Each read of an idle source causes one.
     pub(super) async fn acknowledge(&mut self) -> Result<(), JobError> {
-        let has_new_commit = self.note_visible().await;
-        let due = self.acknowledgements.take_due(Instant::now());
-        let acknowledge = async {
-            let Some(position) = due else { return Ok(()) };
-            self.rejects.acknowledge(&position).await
-        };
-        // A read that waits for input holds the source. And the next commit waits for a read that follows this one.
-        let wake_reader = async {
-            if has_new_commit {
+        self.note_visible().await;
+        let Some(position) = self.acknowledgements.take_due(Instant::now()) else { return Ok(()) };
+        // Such a source may wait for input inside a read, which holds it.
+        let end_read = async {
+            if self.plan.polling == Polling::Woken {
                 self.plan.wakeup.wake();
             }
         };
         // In this order, the acknowledgement gets the source before the reader takes it again.
-        join(acknowledge, wake_reader).await.0
+        join(self.rejects.acknowledge(&position), end_read).await.0
     }
 
     /// Does not wait for the source's gap.
@@ -66,10 +62,9 @@ impl Attempt<'_> {
         }
     }
 
-    /// Returns whether a commit has become visible since the last call.
-    async fn note_visible(&mut self) -> bool {
+    async fn note_visible(&mut self) {
         // The source may discard acknowledged input, so a commit that is only decided does not count.
-        let Some((txn, position)) = self.checkpoints.take_visible() else { return false };
+        let Some((txn, position)) = self.checkpoints.take_visible() else { return };
         // A restore matters only if input can disappear (`witness.rs`). A file that only grows keeps all of it.
         let may_forget = self.mark.sample.as_ref().is_none_or(|sample| sample.has_earlier_files);
         if may_forget && let Some((witness, txn)) = self.witness.zip(txn) {
@@ -77,7 +72,6 @@ impl Attempt<'_> {
         }
         self.published.send_replace(Some(position.clone()));
         self.acknowledgements.waiting = Some(position);
-        true
     }
 }
 

@@ -112,6 +112,8 @@ impl Attempt<'_> {
         let state_bytes = self.checkpoints.state.written_bytes;
         let cost = Cost { total: started.elapsed(), writing, committing: saving + sent_at.elapsed(), state_bytes };
         self.policy.committed(Instant::now(), &sealed, cost);
+        // The next checkpoint waits for a read that follows this commit, which shows whether the source has more.
+        self.plan.wakeup.wake();
         metrics::checkpoint(cost.total);
         self.checkpoints.open = Totals::default();
         self.rejects.restart(self.mark.position.clone(), totals.records_in).await

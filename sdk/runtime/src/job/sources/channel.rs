@@ -11,13 +11,11 @@ use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::wait::ReadWait;
 use crate::{
     connector::{Polling, Read, Source, SourceCapabilities, SourceHooks, Wakeup},
     error::Cause,
 };
-
-/// A read waits no longer, because it holds the source.
-const READ_WAIT: Duration = Duration::from_millis(20);
 
 /// Creates a channel that feeds a job from the same process. It buffers up to `capacity` records (at least 1).
 ///
@@ -63,8 +61,8 @@ where
     let (started, start) = watch::channel(None);
     let (acknowledged, durable) = watch::channel(None);
     let sender = ChannelSender { records, start, durable, last: None };
-    let (position, read, tracked, copy, kept, repeated, wakeup) = Default::default();
-    (sender, ChannelSource { waiting, started, acknowledged, position, read, tracked, copy, kept, repeated, wakeup })
+    let (position, read, tracked, copy, kept, repeated, wait) = Default::default();
+    (sender, ChannelSource { waiting, started, acknowledged, position, read, tracked, copy, kept, repeated, wait })
 }
 
 /// An error returned by a [`ChannelSender`].
@@ -194,7 +192,7 @@ pub struct ChannelSource<R, P> {
     kept: VecDeque<(P, R)>,
     /// The records to read before those in the channel.
     repeated: VecDeque<Sent<P, R>>,
-    wakeup: Wakeup,
+    wait: ReadWait,
 }
 
 impl<R: Clone, P> ChannelSource<R, P> {
@@ -259,7 +257,7 @@ where
     async fn read(&mut self, max_records: usize) -> Result<Read<R>, Cause> {
         let mut taken = Vec::from_iter(self.repeated.drain(..max_records.min(self.repeated.len())));
         if taken.is_empty() {
-            match self.wakeup.wait_for(READ_WAIT, self.waiting.recv_many(&mut taken, max_records)).await {
+            match self.wait.until(self.waiting.recv_many(&mut taken, max_records)).await {
                 None => return Ok(Read::Idle),
                 Some(0) => return Ok(Read::End),
                 Some(_) => {}
@@ -318,7 +316,7 @@ where
     P: Serialize + DeserializeOwned + Ord + fmt::Debug + Clone + Send + Sync + 'static,
 {
     fn polling(&mut self, wakeup: &Wakeup) -> Polling {
-        self.wakeup = wakeup.clone();
+        self.wait.wakeup = wakeup.clone();
         Polling::Woken
     }
 

@@ -3,6 +3,7 @@
 mod channel;
 mod memory;
 mod paged;
+mod wait;
 
 pub use self::{
     channel::{ChannelError, ChannelSender, ChannelSource, Delivery, Receipt, channel},

@@ -33,11 +33,12 @@ use super::{
 use crate::{
     connector::{Polling, SourceHooks, Wakeup},
     error::{BoxError, Cause, CauseExt as _},
-    job::{DeadLetter, JobInfo, LagProbe, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
+    job::{
+        DeadLetter, JobInfo, LagProbe, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress,
+        sources::wait::{READ_WAIT, ReadWait},
+    },
 };
 
-/// A read waits no longer, because it holds the source.
-const READ_WAIT: Duration = Duration::from_millis(20);
 const MAX_READ_PAGES: usize = 4096;
 const MAX_READ_BYTES: usize = 1 << 20;
 /// Records wait for a cursor for at most this many timeouts.
@@ -126,7 +127,7 @@ pub struct StreamSource<R, C = String> {
     wait_since_full_read: Duration,
     bytes_read: u64,
     lag: Arc<Lag>,
-    wakeup: Wakeup,
+    wait: ReadWait,
 }
 
 impl<R: Serialize + 'static, C: Clone + PartialEq + 'static> StreamSource<R, C> {
@@ -154,7 +155,7 @@ impl<R: Serialize + 'static, C: Clone + PartialEq + 'static> StreamSource<R, C> 
             wait_since_full_read: Duration::ZERO,
             bytes_read: 0,
             lag: Arc::default(),
-            wakeup: Wakeup::default(),
+            wait: ReadWait::default(),
         }
     }
 
@@ -255,7 +256,7 @@ impl<R: Record, C: Cursor> StreamSource<R, C> {
         // `increasing` has an exact rule for repeated pages.
         self.connection.last_page = self.received.digest.filter(|_| self.assembler.order.is_none());
         let next = self.connection.next(self.assembler.resume_cursor(&self.received));
-        let first = self.wakeup.wait_for(READ_WAIT, next).await;
+        let first = self.wait.until(next).await;
         let waited = started.elapsed();
         let first = first.or_else(|| self.connection.check_silence().err().map(Err));
         let pages_behind = self.assembler.pages_behind();
@@ -479,7 +480,7 @@ where
     }
 
     fn polling(&mut self, wakeup: &Wakeup) -> Polling {
-        self.wakeup = wakeup.clone();
+        self.wait.wakeup = wakeup.clone();
         Polling::Woken
     }
 
