@@ -177,11 +177,11 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         left_out: Option<&mut LeftOut>,
     ) -> Result<Result<(), SinkError>, SinkError> {
         let open = self.open_for_records(transaction).await?;
-        open.run("SAVEPOINT ratified_batch").await?;
+        open.begin_batch().await?;
         match self.handler.apply_and_find_cause(open, records, self.timeout, left_out).await {
             Ok(()) => {
                 self.count_applied(open, records.len());
-                open.run("RELEASE SAVEPOINT ratified_batch").await.map(Ok)
+                open.end_batch().await.map(Ok)
             }
             Err(failure) if failure.kind == Kind::Record && self.check_pool_use().is_ok() => {
                 if !open.undo_batch(&failure).await? {

@@ -101,6 +101,8 @@ pub(crate) struct Open<D: Driver> {
     scope: Scope,
     /// The number of calls of the handler.
     pub(crate) calls: u64,
+    /// The value of `calls` when the savepoint for the next batch was set, if there is one.
+    batch_savepoint: Option<u64>,
     /// The number of records that the handler has accepted.
     pub(crate) applied: usize,
     /// The statement that restores the session's own role, which the handler may change.
@@ -145,6 +147,7 @@ impl<D: Driver> Open<D> {
             control,
             scope,
             calls: 0,
+            batch_savepoint: None,
             applied: 0,
             restore_role: String::new(),
             stage: Stage::Writing,

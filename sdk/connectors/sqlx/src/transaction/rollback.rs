@@ -18,6 +18,8 @@ use crate::{
     statements::{Kind, LOCK_TIMEOUT, NOT_UNDONE, Reply, Scope, Statements},
 };
 
+const MOVE_BATCH_SAVEPOINT: &str = "RELEASE SAVEPOINT ratified_batch; SAVEPOINT ratified_batch";
+
 const SWALLOWED: &str = "the handler ignored a failed statement, which has aborted its transaction. Return the error, \
     or run the statement in a nested transaction with db.begin(). If it pipelines statements, await all and return the \
     first one's error";
@@ -70,6 +72,22 @@ impl<D: Driver> Open<D> {
         }
         self.check_undone(&reply).await?;
         self.check_required_column(failure).await
+    }
+
+    /// Sets the savepoint `ratified_batch`, unless the previous batch has left it at this point.
+    pub(crate) async fn begin_batch(&mut self) -> Result<(), SinkError> {
+        match self.batch_savepoint.take() {
+            Some(calls) if calls == self.calls => Ok(()),
+            Some(_) => self.run(MOVE_BATCH_SAVEPOINT).await,
+            None => self.run("SAVEPOINT ratified_batch").await,
+        }
+    }
+
+    /// Keeps a batch. The same request sets the savepoint of the next one.
+    pub(crate) async fn end_batch(&mut self) -> Result<(), SinkError> {
+        self.run(MOVE_BATCH_SAVEPOINT).await?;
+        self.batch_savepoint = Some(self.calls);
+        Ok(())
     }
 
     /// Undoes a rejected batch. Returns `false` if some of it may be left, so that the transaction cannot continue.
