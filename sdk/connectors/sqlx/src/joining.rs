@@ -67,7 +67,7 @@ impl<D: Driver> Joining<D> {
         if sink.control.has_letters
             && let Some(letters) = (&letters as &dyn Any).downcast_ref::<Vec<DeadLetter>>()
         {
-            let requests = sink.control.letter_table().await?.requests::<D::Dialect>(letters);
+            let requests = sink.control.letter_table().await?.requests::<D>(letters);
             return Ok(Some(Self { pool, letters: Letters::Requests(requests) }));
         }
         let has_options =

@@ -478,6 +478,8 @@ impl<D: Driver> SqlSink<D, DeadLetter> {
     ///
     /// If the job's output is a `SqlSink` on the same pool, the letters are part of its transaction. Otherwise they are
     /// spooled, and a second transaction writes them.
+    ///
+    /// The job stops if a trigger drops a letter, or stores it in a table that does not inherit from this one.
     pub fn dead_letters(pool: &D, table: &str) -> Direct<Self> {
         let mut control = Control::new(pool, table);
         control.has_letters = true;

@@ -20,7 +20,8 @@ use crate::{
 };
 
 on_every_driver!(joined: letters_commit_with_the_output, a_failed_letter_keeps_the_output_back,
-    many_and_large_letters_keep_their_order, a_handler_of_letters_joins_too, spooled_letters_are_still_written_once);
+    many_and_large_letters_keep_their_order, a_handler_of_letters_joins_too, spooled_letters_are_still_written_once,
+    letters_keep_any_text, a_trigger_may_route_letters_but_not_drop_them);
 
 pub(crate) fn line(id: i64, cents: i64) -> String {
     format!(r#"{{"id":{id},"cents":{cents}}}"#)
@@ -82,6 +83,49 @@ async fn many_and_large_letters_keep_their_order<DB: Db>(bank: Bank<DB>) {
     let stored = bank.sql("SELECT length(content) FROM rejects ORDER BY seq");
     assert_eq!(stored, sizes.map(|size| size.to_string()).join("\n"));
     assert_eq!(spooled_commits(&bank), 0);
+}
+
+async fn letters_keep_any_text<DB: Db>(bank: Bank<DB>) {
+    bank.sql("ALTER TABLE rejects ADD seq serial");
+    let lines = [r"it's \' \\ \n \044 $1 $$ $letters$; -- /* ? %", "tab\tand é $letters$ \\", "1$2"].map(str::to_owned);
+    bank.job_from(JsonLinesSource::new(input(bank.dir.path(), &lines)), booking(&bank.pool)).run().await.unwrap();
+    let in_hex = if DB::IS_POSTGRES { "upper(encode(convert_to(content, 'UTF8'), 'hex'))" } else { "hex(content)" };
+    let expected = lines.map(|line| String::from_iter(line.bytes().map(|byte| format!("{byte:02X}"))));
+    assert_eq!(bank.sql(&format!("SELECT {in_hex} FROM rejects ORDER BY seq")), expected.join("\n"));
+}
+
+async fn a_trigger_may_route_letters_but_not_drop_them<DB: Db>(bank: Bank<DB>) {
+    if !DB::IS_POSTGRES {
+        return;
+    }
+    let set_trigger = |body: &str| {
+        bank.sql(&format!(
+            "CREATE OR REPLACE FUNCTION route() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {body}; END $$; \
+             CREATE OR REPLACE TRIGGER route BEFORE INSERT ON rejects FOR EACH ROW EXECUTE FUNCTION route()"
+        ))
+    };
+    let route = "CREATE TABLE IF NOT EXISTS child () INHERITS (rejects); INSERT INTO child SELECT NEW.*; RETURN NULL";
+    let mut lines = Vec::new();
+    // The second pool spools its letters.
+    for pool in [bank.pool.clone(), Pool::<DB>::new(&bank.url())] {
+        for others in ["RETURN NEW", route] {
+            let before = bank.letters();
+            let id = lines.len() as i64;
+            lines.extend([line(id, 1), line(id + 1, 1), "bad".to_owned(), "worse".to_owned()]);
+            let path = input(bank.dir.path(), &lines);
+            let run = || {
+                let job = job::<DB>(&path, booking(&bank.pool)).checkpoint_records(4);
+                job.dead_letters(SqlSink::dead_letters(&pool, "rejects")).with_commands().run()
+            };
+            set_trigger(&format!("IF NEW.content = 'worse' THEN RETURN NULL; END IF; {others}"));
+            let error = run().await.unwrap_err().to_string();
+            assert!(error.contains("has skipped a dead letter") && !error.contains("`skip`"), "{error}");
+            set_trigger(others);
+            run().await.unwrap();
+            assert_eq!((bank.totals(), bank.letters()), ([id / 2 + 2; 3], before + 2));
+        }
+    }
+    assert_eq!(bank.sql("SELECT count(*) FROM child"), "4");
 }
 
 fn own_letters<DB: Db>(pool: &Pool<DB>) -> SqlSink<Pool<DB>, DeadLetter> {
