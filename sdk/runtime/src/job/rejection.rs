@@ -122,6 +122,9 @@ pub(super) fn reason(error: &RuntimeError) -> String {
     }
 }
 
+/// Marks a permanent error of the dead-letter sink.
+pub(super) struct OfLetterSink;
+
 /// Marks a rejection by the sink whose input the job cannot name, but `skip` can find.
 struct Skippable;
 

@@ -15,7 +15,7 @@ use crate::{
     job::{
         JobError, PositionError, Rejection,
         error::{no_progress, outage},
-        rejection::{blamed, is_skippable, reason},
+        rejection::{OfLetterSink, blamed, is_skippable, reason},
         rejects::Unreadable,
     },
 };
@@ -151,6 +151,11 @@ fn with_commands(error: &JobError) -> Option<Message> {
             ];
             Message::new(error.to_string(), remedies)
         }
+        JobError::Runtime(RuntimeError::Sink { error: SinkError::Rejected(cause), .. })
+            if cause.attached::<OfLetterSink>().is_some() && cause.input().is_some() =>
+        {
+            of_rejected_letter(cause)
+        }
         JobError::Runtime(RuntimeError::Sink { error: SinkError::Rejected(cause), .. }) if cause.input().is_some() => {
             let input = cause.position().unwrap_or_default();
             skip(format!("the sink failed: {cause} (input: {input}); fix the cause"), "If only this input is at fault")
@@ -160,6 +165,17 @@ fn with_commands(error: &JobError) -> Option<Message> {
         JobError::TooManyRejected { .. } => skip(error.to_string(), "To make these inputs dead letters"),
         _ => return None,
     })
+}
+
+/// `skip` writes the letter too, so it helps only if a shortened one passes.
+fn of_rejected_letter(cause: &Cause) -> Message {
+    let text = format!(
+        "the dead-letter sink rejected the letter of {}: {cause}; change that sink so that it accepts the letter, or \
+         fix the input",
+        cause.position().unwrap_or("an input")
+    );
+    let is_long = cause.input().is_some_and(|input| input.letter.clone().shorten());
+    Message::new(text, is_long.then(|| Line::command("If the letter is too large, to write a shortened one", "skip")))
 }
 
 fn of_source(text: String, cause: &Cause) -> Option<Message> {

@@ -1,6 +1,6 @@
 //! Dead letters are part of the output's transaction if both sinks have one `Database`.
 
-use ratified::job::channel;
+use ratified::job::{Command, CommandOptions, JsonLinesSource, channel};
 use serde_json::{Value, json};
 
 use super::*;
@@ -66,6 +66,38 @@ async fn a_letter_that_is_rejected_or_dropped_keeps_the_output_back() {
         shop.server.sql(removal);
         run().await.unwrap();
         assert_eq!((shop.rows(), staged_commits(&shop)), ("(1) (3)".to_owned(), "0".to_owned()));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn skip_is_advised_only_for_a_letter_that_it_can_shorten() {
+    let mut shop = Shop::start_with(&DEFAULT_SERVER).await;
+    let database = shop.database();
+    let long = "x".repeat(2000);
+    for of_letters in [database.clone(), shop.database()] {
+        for (bad, can_skip) in [("bad", false), (long.as_str(), true)] {
+            shop.create(&format!(
+                "{TABLE}; ALTER TABLE letters ADD CONSTRAINT picky CHECK (content <> 'bad' AND length(content) < 999)"
+            ));
+            let path = shop.dir.path().join(format!("{}.jsonl", shop.round));
+            std::fs::write(&path, format!("{{\"id\":1}}\n{bad}\n{{\"id\":3}}\n")).unwrap();
+            let job = || {
+                let job = Job::named(format!("shop-{}", shop.round)).source(JsonLinesSource::<Value>::new(&path));
+                let job = job.sink(PostgresSink::table(&database, "t")).stop_on_signals(false);
+                job.dead_letters(PostgresSink::table(&of_letters, "letters")).with_commands()
+            };
+            let error = job().run().await.unwrap_err().to_string();
+            let cause = format!("the dead-letter sink rejected the letter of {} line 2", path.display());
+            assert!(error.contains(&cause) && error.contains("picky"), "{error}");
+            assert_eq!(error.contains("skip"), can_skip, "{error}");
+            if can_skip {
+                job().execute(Command::Skip, CommandOptions::default()).await.unwrap();
+            } else {
+                shop.server.sql("ALTER TABLE letters DROP CONSTRAINT picky");
+            }
+            job().run().await.unwrap();
+            assert_eq!((&*shop.rows(), &*shop.server.sql("SELECT count(*) FROM letters")), ("(1) (3)", "1"));
+        }
     }
 }
 

@@ -24,7 +24,10 @@ use crate::{
         letter::{DeadLetter, DeadLetterExt as _},
     },
     error::{Certainty, ErrorScope, SinkError},
-    job::rejects::items::{ItemType, Parts},
+    job::{
+        rejection::OfLetterSink,
+        rejects::items::{ItemType, Parts},
+    },
 };
 
 /// A job commits once it holds this much of dead letters.
@@ -52,7 +55,7 @@ fn unreadable(letter: &DeadLetter) -> SinkError {
 
 /// A failure of the dead-letter sink must not be blamed on an input.
 fn as_sink_failure(error: SinkError) -> SinkError {
-    if error.scope() == ErrorScope::Capacity { error } else { error.with_scope(ErrorScope::Sink) }
+    if error.scope() == ErrorScope::Capacity { error } else { error.with_scope(ErrorScope::Sink).attach(OfLetterSink) }
 }
 
 /// The runtime repeats `pre_commit` after an error that had no effect. The write of held letters cannot be repeated, so
