@@ -29,7 +29,12 @@ pub(crate) fn naming_sink(pool: &PgPool) -> SqlSink<PgPool, Payment> {
         Box::pin(async move {
             let mut valid = Vec::new();
             for (index, payment) in payments.iter().enumerate() {
-                if payment.cents < 0 { rejects.add(index, OVERDRAFT) } else { valid.push(payment.clone()) }
+                if payment.cents < 0 {
+                    rejects.add(index, OVERDRAFT);
+                } else {
+                    // The statement does not use the texts, and the loop does not copy them either.
+                    valid.push(Payment { currency: String::new(), reference: String::new(), ..*payment });
+                }
             }
             PgPool::add(db, &valid).await
         })
