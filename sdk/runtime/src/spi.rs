@@ -17,9 +17,9 @@ pub use crate::{
     commit::{Action, EarlierDestination, EngineDriven, Interruption, Point, metrics},
     connector::{
         BlockEncoder, BlockFormat, BlockRead, CapabilitiesExt, ChangedInput, CommitRecord, Decider, DirectHooks,
-        EncodedBlock, IndexStorage, JobContext, JobInfo, JoiningLetters, LagProbe, LineSample, Notices, PartitionRun,
-        Polling, RecordChange, Replacement, Replay, SinkRecordHooks, Slot, SourceHooks, SourceRecordHooks, Wakeup,
-        WrappedCommitter, WrappedWriter, WriterCapabilities, WriterHooks, WriterRecordHooks,
+        EncodedBlock, IndexStorage, JobContext, JobInfo, JoiningLetters, LagProbe, LetterMaker, LineSample, Notices,
+        PartitionRun, Polling, RecordChange, Replacement, Replay, SinkRecordHooks, Slot, SourceHooks,
+        SourceRecordHooks, Wakeup, WrappedCommitter, WrappedWriter, WriterCapabilities, WriterHooks, WriterRecordHooks,
         author::{
             current::{Current, Stage},
             names::{Extension, MAX_EXTENSION_CHARS, MAX_TARGET_CHARS, TargetName, client_checksum, default_target},

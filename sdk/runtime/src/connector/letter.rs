@@ -21,6 +21,10 @@ const SHORTEST_BYTES: usize = 256;
 /// A value on its way to the sink, or the dead letter that replaces it.
 pub(crate) type Item<V> = Result<V, Box<DeadLetter>>;
 
+/// Returns what [`JobSource::dead_letter`](crate::job::JobSource::dead_letter) would, with an empty reason, for the
+/// record at an index of a batch. The job assumes that it occupies about as much memory as the batch has in the source.
+pub type LetterMaker = Box<dyn Fn(usize) -> Option<DeadLetter> + Send + Sync>;
+
 /// An input that could not be read, or that the sink rejected. It serializes as three text fields.
 #[derive(Debug, Clone, Eq, Deserialize)]
 #[non_exhaustive]

@@ -44,7 +44,7 @@ pub use self::{
     },
     job_context::JobContext,
     job_info::{IndexStorage, JobInfo, is_durable},
-    letter::DeadLetter,
+    letter::{DeadLetter, LetterMaker},
     line_sample::LineSample,
     notices::Notices,
     place::Place,

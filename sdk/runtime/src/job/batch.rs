@@ -6,7 +6,7 @@ use tokio::{sync::Mutex, time::Instant};
 
 use super::{DeadLetter, fingerprint::Fingerprints};
 use crate::connector::{
-    LineSample, PartitionRun, SourceProgress,
+    LetterMaker, LineSample, PartitionRun, SourceProgress,
     erased::{Batch, DynSource, Position},
 };
 
@@ -64,9 +64,18 @@ pub(super) struct ReadInfo {
     pub(super) fingerprints: Fingerprints,
     /// A dead letter for each record, prepared in case the source can neither repeat nor copy it.
     pub(super) letters: Vec<DeadLetter>,
+    /// Makes the letter of any record, if the job expects rejections and has no copies.
+    pub(super) letter_maker: Option<LetterMaker>,
     pub(super) runs: Vec<PartitionRun>,
     pub(super) end: Mark,
     /// The records have already been transformed and encoded.
     pub(super) is_encoded: bool,
     pub(super) is_last: bool,
+}
+
+impl ReadInfo {
+    /// Whether the read was full, or the source reports a lag.
+    pub(super) fn has_more(&self) -> bool {
+        if self.end.is_idle { self.end.progress.lag_records > Some(0) } else { self.count >= self.requested }
+    }
 }

@@ -5,7 +5,7 @@ use std::{fmt, ops::Range, path::Path, sync::Arc};
 use ratified_runtime::{
     RecordSize,
     job::{DeadLetter, Read},
-    spi::{BlockRead, DeadLetterExt as _, EncodedBlock},
+    spi::{BlockRead, DeadLetterExt as _, EncodedBlock, LetterMaker},
 };
 
 use crate::{
@@ -39,7 +39,24 @@ struct Shared {
     needs_encoding: bool,
 }
 
+/// What a record's dead letter needs besides its origin.
+struct Place {
+    line: u64,
+    span: Range<usize>,
+    is_unreadable: bool,
+}
+
 impl Origin {
+    fn dead_letter(&self, place: &Place, reason: String) -> DeadLetter {
+        let file = &self.0.file;
+        let content = self.0.content.get(place.span.clone()).unwrap_or_default();
+        DeadLetter::new(describe(&file.path, place.line), content, reason)
+            .with_line(place.line)
+            .with_format(file.format())
+            .with_origin(file.origin(place.line))
+            .with_shortened(place.is_unreadable && content.len() == MAX_BAD_BYTES)
+    }
+
     pub(crate) fn of_text(file: Arc<FileFacts>, text: Arc<str>, size: Option<RecordSize>) -> Self {
         Self(Arc::new(Shared { file, content: text.into(), size, encoded: None, needs_encoding: false }))
     }
@@ -152,12 +169,27 @@ impl<T> FileRecord<T> {
     }
 
     pub(crate) fn dead_letter(&self, reason: String) -> DeadLetter {
-        let file = &self.origin.0.file;
-        DeadLetter::new(describe(self.path(), self.line), self.content(), reason)
-            .with_line(self.line)
-            .with_format(file.format())
-            .with_origin(file.origin(self.line))
-            .with_shortened(self.value.is_err() && self.content().len() == MAX_BAD_BYTES)
+        self.origin.dead_letter(&self.place(), reason)
+    }
+
+    fn place(&self) -> Place {
+        Place { line: self.line, span: self.span.clone(), is_unreadable: self.value.is_err() }
+    }
+
+    /// Keeps the blocks of these records, and their places in them.
+    pub(crate) fn letter_maker(records: &[Self]) -> LetterMaker {
+        let places = Vec::from_iter(records.iter().map(Self::place));
+        // Each origin, with the end of its records.
+        let mut origins = Vec::new();
+        let mut end = 0;
+        for run in records.chunk_by(|record, next| Arc::ptr_eq(&record.origin.0, &next.origin.0)) {
+            end += run.len();
+            origins.extend(run.first().map(|record| (record.origin.clone(), end)));
+        }
+        Box::new(move |index| {
+            let (origin, _) = origins.get(origins.partition_point(|(_, end)| *end <= index))?;
+            Some(origin.dead_letter(places.get(index)?, String::new()))
+        })
     }
 }
 
@@ -189,6 +221,12 @@ macro_rules! file_record_methods {
             reason: String,
         ) -> ratified_runtime::job::DeadLetter {
             record.dead_letter(reason)
+        }
+
+        fn letter_maker(
+            records: &[$crate::records::record::FileRecord<Self::Value>],
+        ) -> Option<ratified_runtime::spi::LetterMaker> {
+            Some($crate::records::record::FileRecord::letter_maker(records))
         }
     };
 }

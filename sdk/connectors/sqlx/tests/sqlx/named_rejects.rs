@@ -10,7 +10,7 @@ use ratified_sqlx::Driver as _;
 
 use crate::{
     bank::{Bank, Db, Payment, Sink},
-    drivers::{Pool, Postgres},
+    drivers::{Pool, Postgres, REQUESTS},
     letters::{input, line},
 };
 
@@ -154,4 +154,41 @@ async fn check_handler_tests_the_rejects<DB: Db>(bank: Bank<DB>) {
         let mistake = checked.await.err().map(|mistake| mistake.to_string()).unwrap_or_default();
         assert!(mistake.contains(expected) && mistake.is_empty() == expected.is_empty(), "{style:?}: {mistake}");
     }
+}
+
+/// The handler replaces the file once the job has read all of it, so a second read would stop the job.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn letters_of_a_file_need_no_second_read() {
+    let bank = Bank::<Postgres>::new(&Postgres::start(), "kept");
+    let lines = Vec::from_iter((0..5000).map(|id| line(id, if id % 100 == 50 { UNKNOWN } else { 1 })));
+    let path = input(bank.dir.path(), &lines);
+    let file = path.clone();
+    let sink = SqlSink::batch_with_rejects(&bank.pool, "ledger", move |db, payments: &[Payment], rejects| {
+        if payments.iter().any(|payment| payment.id == 4999) {
+            std::fs::write(&file, "").unwrap();
+        }
+        Box::pin(book_all::<Postgres>(db, payments, rejects, Style::Right))
+    });
+    let job = bank.job_from(JsonLinesSource::new(&path), sink).checkpoint_records(3000).batch_records(200);
+    job.run().await.unwrap();
+    assert_eq!(bank.sql("SELECT content FROM rejects WHERE position LIKE '% line 4951'"), line(4950, UNKNOWN));
+    assert_eq!(bank.letters(), 50);
+}
+
+#[tokio::test]
+async fn a_batch_with_rejects_costs_one_further_request() {
+    let server = Postgres::start();
+    let requests = async |batch_records: usize| {
+        let bank = Bank::<Postgres>::new(&server, &format!("batches_of_{batch_records}"));
+        let sink = SqlSink::batch_with_rejects(&bank.pool, "ledger", |_, payments: &[Payment], rejects| {
+            payments.iter().position(|payment| payment.id == 0).inspect(|index| rejects.add(*index, "the first"));
+            Box::pin(async { Ok(()) })
+        });
+        let source = MemorySource::new((0..500).map(|id| Payment { id, cents: 1 }));
+        REQUESTS.set(0);
+        bank.job_from(source, sink).checkpoint_records(500).batch_records(batch_records).run().await.unwrap();
+        REQUESTS.get()
+    };
+    let (few, many) = (requests(100).await, requests(5).await);
+    assert!(many < few + 140, "{many} requests for 100 batches, and {few} for 5");
 }

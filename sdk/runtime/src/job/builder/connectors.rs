@@ -7,7 +7,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::input::JobInput;
 use crate::{
-    connector::TwoPhaseSink,
+    connector::{LetterMaker, TwoPhaseSink},
     error::Cause,
     job::{ChannelSource, DeadLetter, MemorySource, PagedRecord, PagedSource, Source, StreamSource},
 };
@@ -83,6 +83,14 @@ pub trait JobSource: Send + Sized + 'static {
 
     /// The dead letter of a rejected record, with its original content.
     fn dead_letter(record: &RecordOf<Self>, reason: String) -> DeadLetter;
+
+    /// Keeps what the dead letters of these records need, without their values. While its sink rejects records, a job
+    /// then need not read them again. Only a source that cannot [copy](Source::copy_record) its records gains from this.
+    /// Default: `None`.
+    fn letter_maker(records: &[RecordOf<Self>]) -> Option<LetterMaker> {
+        let _ = records;
+        None
+    }
 
     /// Passes the source to its job, usually as `JobInput::new(self)`.
     fn into_input(self) -> JobInput<Self::Source>;

@@ -30,7 +30,7 @@ use crate::{
             settings::{Settings, Usage},
         },
         driver::config::JobConfig,
-        rejects::JobSinks,
+        rejects::{JobSinks, SourceLetters},
         run::{
             launch::{Context, Process},
             outcome::{RunError, Summary},
@@ -38,7 +38,6 @@ use crate::{
             switch::postpone_switch,
         },
     },
-    redact::{MAX_STORED_BYTES, redacted},
     span::in_job_span,
     warnings::reported,
 };
@@ -52,7 +51,10 @@ pub(super) struct DynJobSource {
 impl DynJobSource {
     pub(super) fn new<J: JobSource>(input: JobInput<J::Source>) -> Self {
         let source_type = SourceType {
-            dead_letter: |record, reason| J::dead_letter(typed(record), redacted(reason, MAX_STORED_BYTES)),
+            letters: SourceLetters {
+                of_record: |record| J::dead_letter(typed(record), String::new()),
+                maker: |records| J::letter_maker(records.as_slice()),
+            },
             decode_position: Position::decoder::<J::Source>(),
             typed_report: |report| Arc::new(report.typed::<<J::Source as Source>::Position>()),
         };

@@ -14,9 +14,9 @@ use ratified_protocol::ClientName;
 
 use self::{clients::redrive_client, settings::Settings, split::Split};
 use super::{
-    DeadLetter, JobError, JobInfo, JobReport, StateStore,
+    JobError, JobInfo, JobReport, StateStore,
     driver::witness::Witness,
-    rejects::{JobSinks, Transformation},
+    rejects::{JobSinks, SourceLetters, Transformation},
     state::{self, CommittedState},
     step::DynStep,
 };
@@ -37,7 +37,7 @@ pub(super) type DynSteps = Box<dyn Fn() -> DynStep + Send + Sync>;
 /// The functions that depend on the source's record and position types.
 #[derive(Clone, Copy)]
 pub(super) struct SourceType {
-    pub(super) dead_letter: fn(&dyn Any, String) -> DeadLetter,
+    pub(super) letters: SourceLetters,
     pub(super) decode_position: PositionDecoder,
     /// Converts a report for `Summary::last_attempt`.
     pub(super) typed_report: fn(JobReport<Position>) -> Arc<dyn Any + Send + Sync>,
@@ -123,7 +123,7 @@ impl Definition {
     }
 
     pub(super) fn transformation(&self) -> Transformation {
-        Transformation::new((self.steps)(), self.source_type.dead_letter, self.sinks.items, self.sinks.has_letters())
+        Transformation::new((self.steps)(), self.source_type.letters, self.sinks.items, self.sinks.has_letters())
     }
 
     pub(super) async fn rows(&self) -> Rows {

@@ -95,8 +95,8 @@ impl Attempt<'_> {
         if sealed.rejects.is_rejecting() {
             // The next checkpoint starts with its search, so the failed attempt says nothing about it.
             self.checkpoints.sink().reset_time_writing();
-            let _paused = self.feed()?.pause().await;
-            let searched = boxed(self.rejects.search(&mut self.checkpoints, &self.mark, totals, timing)).await?;
+            let gate = self.feed()?.gate.clone();
+            let searched = boxed(self.rejects.search(&mut self.checkpoints, &self.mark, totals, timing, gate)).await?;
             // The sink has rejected every input of a job that has never accepted one, so it waits as above.
             if searched == Searched::Postponed {
                 return Ok(());

@@ -5,7 +5,7 @@
 
 use std::{mem, sync::Arc, time::Duration};
 
-use tokio::{sync::OwnedMutexGuard, time::Instant};
+use tokio::time::Instant;
 
 use super::{
     blocks::BlockReads,
@@ -66,7 +66,7 @@ impl Producer for Transformer {
             return Ok(None);
         }
         let Some((mut read, records)) = self.reader.next().await? else { return Ok(None) };
-        // `Feed::pause` takes this lock to keep the transform idle during a search.
+        // A search takes this lock to keep the transform idle.
         let _gate = self.gate.lock().await;
         let started = Instant::now();
         if !self.stop.is_stopped() {
@@ -75,6 +75,12 @@ impl Producer for Transformer {
         self.inputs.can_repeat.observe(&read);
         if self.prepares_letters {
             self.inputs.prepare_letters(&mut read, &records);
+        }
+        if read.count > 0 && !read.is_encoded {
+            if self.pace.wants_letter_makers() && read.copies.is_empty() {
+                read.letter_maker = self.inputs.letter_maker(&records);
+            }
+            self.pace.set_inputs_kept(read.letter_maker.is_some() || !read.copies.is_empty());
         }
         self.inputs.push(&mut read, true);
         let emitted = if read.is_encoded {
@@ -97,12 +103,18 @@ impl Producer for Transformer {
         }
         Ok(Some((read, emitted)))
     }
+
+    fn batches_ahead(&self, (read, _): &Self::Item) -> usize {
+        // Without a backlog, further batches would only wait in the queue and grow old.
+        if read.has_more() { self.pace.batches_per_checkpoint(read.count) } else { 0 }
+    }
 }
 
 pub(super) struct Feed {
     transformer: Stage<Transformer>,
     workers: [Option<Worker>; 2],
-    gate: Shared<()>,
+    /// The transform holds this lock for each batch.
+    pub(super) gate: Shared<()>,
     pub(super) pace: Arc<Pace>,
 }
 
@@ -149,12 +161,6 @@ impl Feed {
         let runs_ahead = config.reads_ahead && !traits.step.is_stateful;
         let (transformer, transforming) = Stage::start("ratified-step", transformer, runs_ahead)?;
         Ok(Self { transformer, workers: [transforming, reading], gate, pace })
-    }
-
-    /// Waits for the transform's current batch, and holds back the next. A search needs this, because it locks the
-    /// source before the transform, and a retry locks them in the other order.
-    pub(super) fn pause(&self) -> impl Future<Output = OwnedMutexGuard<()>> + use<> {
-        self.gate.clone().lock_owned()
     }
 
     /// Waits for input, and returns `false` if there is none by the deadline.

@@ -8,7 +8,10 @@ use std::{
     time::Duration,
 };
 
-use super::config::JobConfig;
+use super::{
+    config::JobConfig,
+    policy::{MAX_COLLECTED_BYTES, READS_PER_CHECKPOINT},
+};
 use crate::{connector::cpu, job::rejects::RejectsStatus};
 
 const BATCH_BYTES: usize = 1 << 20;
@@ -19,7 +22,7 @@ const BATCH_TIME: Duration = Duration::from_secs(1);
 /// Concurrency drops at the end of each batch, so a batch has at least this many calls per slot.
 const CALLS_PER_SLOT: usize = 4;
 
-/// The batch size while the sink rejects records. The batch of each rejected input is read twice.
+/// The batch size while the sink rejects records, if the batch of each rejected input is read twice.
 const REJECTING_RECORDS: usize = 256;
 
 /// The size of a job's last read. It outlives an attempt, so that a source which fails often still reaches full reads.
@@ -59,6 +62,9 @@ pub(super) struct Pace {
     by_time: AtomicUsize,
     by_sink: AtomicUsize, // Limits reads if the sink asks for checkpoints of a certain duration.
     is_rejecting: AtomicBool,
+    wants_letter_makers: AtomicBool,
+    /// The letters of the last batch need no second read.
+    are_inputs_kept: AtomicBool,
     /// Whether the transform or the replay buffer needs copies of the inputs.
     needs_copies: AtomicBool,
     /// Whether the writer takes encoded blocks. Only a new reader sees this change to `false`.
@@ -83,13 +89,35 @@ impl Pace {
             by_time,
             by_sink,
             is_rejecting: false.into(),
+            wants_letter_makers: false.into(),
+            are_inputs_kept: false.into(),
             needs_copies: true.into(),
             takes_blocks: false.into(),
         }
     }
 
-    pub(super) fn set_rejecting(&self, is_rejecting: bool) {
+    /// Letter makers occupy the replay buffer, and so shorten checkpoints. That suits a sink that holds a transaction.
+    /// Other sinks would write more files.
+    pub(super) fn set_rejecting(&self, is_rejecting: bool, holds_transaction: bool) {
         self.is_rejecting.store(is_rejecting, Relaxed);
+        self.wants_letter_makers.store(is_rejecting && holds_transaction, Relaxed);
+    }
+
+    pub(super) fn wants_letter_makers(&self) -> bool {
+        self.wants_letter_makers.load(Relaxed)
+    }
+
+    pub(super) fn set_inputs_kept(&self, are_kept: bool) {
+        self.are_inputs_kept.store(are_kept, Relaxed);
+    }
+
+    /// How many batches of this size make a checkpoint that is collected whole, or 0 if the job collects none. The
+    /// writer takes no batch while it writes such a checkpoint, so the next one is read meanwhile.
+    pub(super) fn batches_per_checkpoint(&self, inputs: usize) -> usize {
+        let Some(by_sink) = self.by_sink.load(Relaxed).checked_mul(READS_PER_CHECKPOINT as usize) else { return 0 };
+        let per_full_batch = self.by_input_bytes.load(Relaxed).min(self.by_output_bytes.load(Relaxed));
+        let by_bytes = per_full_batch.saturating_mul(MAX_COLLECTED_BYTES as usize / self.max_bytes);
+        by_sink.min(by_bytes).checked_div(inputs).unwrap_or(0)
     }
 
     pub(super) fn set_max_read(&self, records: usize) {
@@ -116,7 +144,8 @@ impl Pace {
             return self.max_records;
         }
         let by_bytes = self.by_input_bytes.load(Relaxed).min(self.by_output_bytes.load(Relaxed));
-        let by_rejections = if self.is_rejecting.load(Relaxed) { REJECTING_RECORDS } else { usize::MAX };
+        let reads_twice = self.is_rejecting.load(Relaxed) && !self.are_inputs_kept.load(Relaxed);
+        let by_rejections = if reads_twice { REJECTING_RECORDS } else { usize::MAX };
         let by_time = self.by_time.load(Relaxed).min(self.by_sink.load(Relaxed));
         let doubled = read.saturating_add(self.first_read);
         let wanted = doubled.min(by_rejections).min(by_time).min(by_bytes).max(self.min_records);
@@ -157,5 +186,24 @@ mod tests {
         assert_eq!(pace.next_read(1000), 10);
         pace.read(1, 10 * BATCH_BYTES);
         assert_eq!(pace.next_read(1000), 1);
+    }
+
+    #[test]
+    fn rejections_shrink_only_batches_that_are_read_twice() {
+        let pace = Pace::new(&JobConfig::for_sink(Default::default()), None, false);
+        pace.set_rejecting(true, true);
+        assert_eq!(pace.next_read(10_000), REJECTING_RECORDS);
+        pace.set_inputs_kept(true);
+        assert_eq!(pace.next_read(10_000), 2048);
+    }
+
+    #[test]
+    fn a_collected_checkpoint_is_read_ahead_as_far_as_its_memory_allows() {
+        let pace = Pace::new(&JobConfig::for_sink(Default::default()), None, false);
+        assert_eq!(pace.batches_per_checkpoint(1000), 0);
+        pace.set_max_read(5000);
+        assert_eq!([1000, 0].map(|inputs| pace.batches_per_checkpoint(inputs)), [20, 0]);
+        pace.emitted(1000, BATCH_BYTES);
+        assert_eq!(pace.batches_per_checkpoint(1000), 8);
     }
 }

@@ -232,6 +232,7 @@ impl Reader {
             copies,
             fingerprints,
             letters: Vec::new(),
+            letter_maker: None,
             runs,
             end,
             is_encoded,

@@ -78,8 +78,13 @@ impl Start {
         history.resume(runtime.next_sequence().1);
 
         let is_at_beginning = resumed_from.is_none();
-        let inputs =
-            Inputs::new(driver.source.clone(), can_repeat, source.position(), is_at_beginning, transform.letter_of);
+        let inputs = Inputs::new(
+            driver.source.clone(),
+            can_repeat,
+            source.position(),
+            is_at_beginning,
+            transform.source_letters,
+        );
         let mark = Mark::of(&mut **source);
         Ok(Self { resumed_from, mark, inputs, capabilities, traits, state, timers, recent, is_first_load })
     }

@@ -18,12 +18,19 @@ use crate::{boxed::boxed, error::Cause, job::JobError};
 
 /// The batches that a stage may be ahead, including the one in progress.
 const QUEUED_BATCHES: usize = 3;
+/// The same for a stage that [needs more](Producer::batches_ahead).
+const MAX_QUEUED_BATCHES: usize = 32;
 
 pub(super) trait Producer: Send + 'static {
     type Item: Send + 'static;
 
     /// `None` and errors are final.
     fn next(&mut self) -> impl Future<Output = Result<Option<Self::Item>, JobError>> + Send;
+
+    /// How many batches like this one the stage should be ahead, if the usual number is too low.
+    fn batches_ahead(&self, _: &Self::Item) -> usize {
+        0
+    }
 }
 
 /// Errors and panics travel through the queue, so that they arrive after the batches before them.
@@ -41,11 +48,18 @@ impl<P: Producer> Stage<P> {
         if !runs_ahead {
             return Ok((Self::Inline(producer), None));
         }
-        let (sender, receiver) = mpsc::channel(QUEUED_BATCHES);
+        let (sender, receiver) = mpsc::channel(MAX_QUEUED_BATCHES);
         let worker = Worker::spawn(name, async move {
-            while let Ok(slot) = sender.reserve().await {
+            let mut depth = QUEUED_BATCHES;
+            // That many slots are free once fewer than `depth` batches wait.
+            while let Some(slot) =
+                sender.reserve_many(MAX_QUEUED_BATCHES - depth + 1).await.ok().and_then(|mut slots| slots.next())
+            {
                 let message = AssertUnwindSafe(boxed(producer.next())).catch_unwind().await;
                 let is_last = !matches!(message, Ok(Ok(Some(_))));
+                if let Ok(Ok(Some(item))) = &message {
+                    depth = producer.batches_ahead(item).clamp(QUEUED_BATCHES, MAX_QUEUED_BATCHES);
+                }
                 slot.send(message);
                 if is_last {
                     break;
@@ -121,6 +135,44 @@ impl Worker {
     pub(super) async fn finish_within(mut self, grace: Duration) {
         if tokio::time::timeout(grace, &mut self.ended).await.is_err() {
             self.cancel().await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    };
+
+    use super::*;
+
+    struct Counter {
+        produced: Arc<AtomicUsize>,
+        wanted: usize,
+    }
+
+    impl Producer for Counter {
+        type Item = usize;
+
+        async fn next(&mut self) -> Result<Option<usize>, JobError> {
+            Ok(Some(self.produced.fetch_add(1, Relaxed)))
+        }
+
+        fn batches_ahead(&self, _: &usize) -> usize {
+            self.wanted
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stage_runs_as_far_ahead_as_it_needs_within_limits() {
+        for (wanted, expected) in [(0, QUEUED_BATCHES), (10, 10), (1000, MAX_QUEUED_BATCHES)] {
+            let produced = Arc::new(AtomicUsize::new(0));
+            let (mut stage, _worker) = Stage::start("", Counter { produced: produced.clone(), wanted }, true).unwrap();
+            assert_eq!(stage.next().await.unwrap(), Some(0));
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            assert_eq!(produced.load(Relaxed), 1 + expected);
         }
     }
 }

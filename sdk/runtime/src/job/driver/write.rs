@@ -34,8 +34,7 @@ impl Attempt<'_> {
             ..written
         };
         self.checkpoints.open = open + batch;
-        let has_more =
-            if read.end.is_idle { read.end.progress.lag_records > Some(0) } else { read.count >= read.requested };
+        let has_more = read.has_more();
         self.mark = read.end;
         // The sink has rejected a record of many rows. The checkpoint is discarded, and read again in smaller parts.
         if self.rejects.status().has_rejected_batch {
@@ -54,9 +53,10 @@ impl Attempt<'_> {
         let bytes = reported_bytes.unwrap_or(estimate).max(least).saturating_add(count * record_bytes);
 
         let max_read = self.policy.max_read();
+        let collects = self.policy.collects;
         let pace = &self.feed()?.pace;
         pace.emitted(read.count, bytes);
-        pace.set_rejecting(rejects.is_rejecting());
+        pace.set_rejecting(rejects.is_rejecting(), collects);
         pace.set_max_read(max_read);
         self.rejects.account(read.count, bytes, record_bytes);
         let arrival = Arrival { read_at: read.read_at, inputs: read.count, bytes: read.bytes.max(bytes), has_more };

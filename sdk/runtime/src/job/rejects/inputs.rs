@@ -4,19 +4,25 @@
 //! A dead letter, a retry and an error message each need an input a second time. After seeking back, the job checks
 //! that the batch has the same length, end and record ids. A source that can neither seek nor copy gets its letters
 //! prepared in advance.
+//!
+//! A dead letter needs no access to the source if the input is *kept*: as a copy, or by a [`LetterMaker`]. The reader
+//! and the transform then continue during a search.
 
-use std::{any::Any, ops::Range, sync::Arc, time::Duration};
+use std::{any::Any, collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use tokio::{sync::OwnedMutexGuard, time::Instant};
 
-use super::DeadLetter;
+use super::{DeadLetter, dropping::drop_elsewhere};
 use crate::{
     boxed::boxed,
     commit::RuntimeError,
-    connector::erased::{Batch, DynRead, DynSource, Position},
+    connector::{
+        LetterMaker,
+        erased::{Batch, DynRead, DynSource, Position},
+    },
     error::Cause,
     job::{
-        batch::{ReadInfo, SharedSource},
+        batch::{ReadInfo, Shared, SharedSource},
         fingerprint::Fingerprints,
         rejection::{Blamed, Identity, Rejection, reason},
         repeat::Repeatability,
@@ -31,7 +37,22 @@ const REREAD_PAUSE: Duration = Duration::from_millis(10);
 /// Records, and the position after the last of them if the source can report it.
 type Fetched = (Batch, Option<Position>);
 
-pub(in crate::job) type LetterOf = fn(&dyn Any, String) -> DeadLetter;
+/// What a [`LetterMaker`] is assumed to keep for each record, besides its content.
+const MAKER_BYTES_PER_INPUT: usize = 32;
+
+/// How the job's type of source makes dead letters, which have no reason yet.
+#[derive(Clone, Copy)]
+pub(in crate::job) struct SourceLetters {
+    pub(in crate::job) of_record: fn(&dyn Any) -> DeadLetter,
+    pub(in crate::job) maker: fn(&Batch) -> Option<LetterMaker>,
+}
+
+/// The lock that the transform holds for each batch. A search takes it before the source, because a search locks the
+/// source before the transform, and a step's retry locks them in the other order.
+enum Gate {
+    Open(Shared<()>),
+    Closed { _guard: OwnedMutexGuard<()> },
+}
 
 #[derive(Clone)]
 struct ReadBatch {
@@ -49,6 +70,8 @@ pub(in crate::job) struct Inputs {
     pub(in crate::job) can_repeat: Repeatability, // `by_rewind`: seeking is reliable. `in_parts`: no boundaries.
     /// The reader's position, which may be ahead of the checkpoint, and its source.
     paused: Option<(Position, OwnedMutexGuard<Box<dyn DynSource>>)>,
+    /// Set during a search.
+    gate: Option<Gate>,
     /// The position before input 0.
     start: Position,
     /// `start` is reached by `seek(None)`.
@@ -57,13 +80,16 @@ pub(in crate::job) struct Inputs {
     /// `Some` for a source that copies its records, and so must not be read twice.
     copies: Option<Batch>,
     pub(super) copied_bytes: usize,
+    /// By the index of their batches.
+    makers: BTreeMap<usize, LetterMaker>,
+    pub(super) maker_bytes: usize,
     /// Where the last reread ended, so that many rejections in one batch do not each read all of it.
     cursor: Option<(usize, Position)>,
     /// A reread has moved the source, so `release` must seek back to the reader's position.
     pub(super) has_rewound: bool,
     /// The inputs that this attempt has read before input 0.
     base: u64,
-    letter_of: LetterOf,
+    source_letters: SourceLetters,
     /// Prepared for every input of a source that can neither repeat nor copy its records.
     letters: Vec<DeadLetter>,
 }
@@ -74,21 +100,24 @@ impl Inputs {
         can_repeat: Repeatability,
         start: Position,
         is_at_beginning: bool,
-        letter_of: LetterOf,
+        source_letters: SourceLetters,
     ) -> Self {
         Self {
             source,
             can_repeat,
             paused: None,
+            gate: None,
             start,
             is_at_beginning,
             batches: Vec::new(),
             copies: None,
             copied_bytes: 0,
+            makers: BTreeMap::new(),
+            maker_bytes: 0,
             cursor: None,
             has_rewound: false,
             base: 0,
-            letter_of,
+            source_letters,
             letters: Vec::new(),
         }
     }
@@ -96,7 +125,13 @@ impl Inputs {
     pub(in crate::job) fn fork(&self) -> Self {
         Self {
             base: self.base,
-            ..Self::new(self.source.clone(), self.can_repeat, self.start.clone(), self.is_at_beginning, self.letter_of)
+            ..Self::new(
+                self.source.clone(),
+                self.can_repeat,
+                self.start.clone(),
+                self.is_at_beginning,
+                self.source_letters,
+            )
         }
     }
 
@@ -106,18 +141,44 @@ impl Inputs {
 
     /// The dead letter of a record, which may lack a position.
     pub(super) fn letter(&self, input: usize, record: &dyn Any) -> DeadLetter {
-        self.letters.get(input).cloned().unwrap_or_else(|| (self.letter_of)(record, String::new()))
+        self.letters.get(input).cloned().unwrap_or_else(|| (self.source_letters.of_record)(record))
     }
 
     pub(in crate::job) fn prepare_letters(&self, read: &mut ReadInfo, records: &Batch) {
         let letter = |(index, record)| {
-            (self.letter_of)(record, String::new()).or_position(&within_batch(index, read.count, &read.end.description))
+            let position = within_batch(index, read.count, &read.end.description);
+            (self.source_letters.of_record)(record).or_position(&position)
         };
         read.letters = records.iter().enumerate().map(letter).collect();
     }
 
+    pub(in crate::job) fn letter_maker(&self, records: &Batch) -> Option<LetterMaker> {
+        (self.source_letters.maker)(records)
+    }
+
+    /// Whether the latest inputs are kept.
+    pub(super) fn are_kept(&self) -> bool {
+        self.copies.is_some() || self.makers.contains_key(&self.batches.len().saturating_sub(1))
+    }
+
+    pub(super) fn begin_search(&mut self, gate: Shared<()>) {
+        self.gate = Some(Gate::Open(gate));
+    }
+
+    pub(super) fn end_search(&mut self) {
+        self.gate = None;
+    }
+
+    /// Waits for the transform's current batch, and holds back the next until the search ends.
+    pub(super) async fn pause_transform(&mut self) {
+        if let Some(Gate::Open(gate)) = &self.gate {
+            self.gate = Some(Gate::Closed { _guard: gate.clone().lock_owned().await });
+        }
+    }
+
     /// Takes the source from the reader until the next checkpoint starts.
     async fn pause(&mut self) -> &mut dyn DynSource {
+        self.pause_transform().await;
         let paused = match self.paused.take() {
             Some(paused) => paused,
             None => {
@@ -140,10 +201,11 @@ impl Inputs {
         &self.start
     }
 
-    /// Returns the copies and the letters that [`push`](Self::push) has taken.
+    /// Returns the copies, the letters and their maker that [`push`](Self::push) has taken.
     pub(in crate::job) fn give_back(&mut self, read: &mut ReadInfo) {
         read.copies = self.copies.take().unwrap_or_default();
         read.letters = std::mem::take(&mut self.letters);
+        read.letter_maker = self.makers.remove(&0);
     }
 
     pub(super) fn count(&self) -> usize {
@@ -156,6 +218,10 @@ impl Inputs {
         let inputs = first..first + read.count;
         let end = read.end.position.clone();
         let fingerprints = read.fingerprints.clone();
+        if let Some(maker) = read.letter_maker.take().filter(|_| keeps_copies) {
+            self.makers.insert(self.batches.len(), maker);
+            self.maker_bytes += read.bytes + read.count * MAKER_BYTES_PER_INPUT;
+        }
         self.batches.push(ReadBatch { inputs, requested: read.requested, end, fingerprints, is_verified: false });
         let size = |letter: &DeadLetter| size_of::<DeadLetter>() + letter.position.len() + letter.content.len();
         self.copied_bytes += read.letters.iter().map(size).sum::<usize>();
@@ -171,8 +237,15 @@ impl Inputs {
         let mut source = self.source.lock().await;
         source.seek((!self.is_at_beginning).then_some(&self.start)).await?;
         self.start = source.position();
-        self.batches.clear();
+        drop(source);
+        self.forget_batches();
         Ok(())
+    }
+
+    fn forget_batches(&mut self) {
+        self.batches.clear();
+        self.makers.clear();
+        self.maker_bytes = 0;
     }
 
     /// Lets the reader continue where it was paused.
@@ -193,9 +266,11 @@ impl Inputs {
         self.letters.clear();
         self.start = position;
         self.is_at_beginning = false;
-        self.copies = None;
+        if let Some(copies) = self.copies.take() {
+            drop_elsewhere(copies.len(), copies);
+        }
         self.copied_bytes = 0;
-        self.batches.clear();
+        self.forget_batches();
         Ok(())
     }
 
@@ -224,6 +299,26 @@ impl Inputs {
                 (record, self.describe(&after).await)
             }
         };
+        let letter =
+            record.get(0).map_or_else(|| self.letters.get(input).cloned(), |record| Some(self.letter(input, record)));
+        Ok(self.blame(input, letter, position, error))
+    }
+
+    /// Like [`rejection`](Self::rejection), without access to the source, and with the position of the letter. `None`
+    /// unless the input is kept, and its letter has a position of its own.
+    pub(super) fn kept_rejection(&self, input: usize, error: &RuntimeError) -> Option<Rejection> {
+        let letter = match &self.copies {
+            Some(copies) => self.letter(input, copies.get(input)?),
+            None => {
+                let index = self.batch_of(input);
+                self.makers.get(&index)?(input - self.batches.get(index)?.inputs.start)?
+            }
+        };
+        let position = Some(letter.position.clone()).filter(|position| !position.is_empty())?;
+        Some(self.blame(input, Some(letter), position, error.clone()))
+    }
+
+    fn blame(&self, input: usize, letter: Option<DeadLetter>, position: String, error: RuntimeError) -> Rejection {
         let with_reason = |mut letter: DeadLetter| {
             // The source may have put parts of the record there, which `redrive` needs.
             letter.reason.insert_str(0, &DeadLetter::new("", "", redacted(reason(&error), MAX_STORED_BYTES)).reason);
@@ -238,10 +333,8 @@ impl Inputs {
                 is_consumed_output: false,
             }
         };
-        let letter =
-            record.get(0).map_or_else(|| self.letters.get(input).cloned(), |record| Some(self.letter(input, record)));
         let input = letter.map(with_reason).map(Arc::new);
-        Ok(Rejection { position, error, input })
+        Rejection { position, error, input }
     }
 
     /// A position of its own for an input whose record has none. It is the same in a replay if the source can rewind.

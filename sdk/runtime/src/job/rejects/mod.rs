@@ -21,6 +21,7 @@ mod budget;
 mod buffer;
 mod causes;
 mod config;
+mod dropping;
 mod enforcement;
 mod inputs;
 mod items;
@@ -43,6 +44,7 @@ use self::{
     budget::Load,
     buffer::ReplayBuffer,
     causes::{Causes, DeadLetterLog},
+    dropping::drop_elsewhere,
     outputs::{Group, Groups},
     search::Search,
     topics::Topics,
@@ -70,7 +72,7 @@ pub(super) use self::{
     allowance::{Allowance, Permissions, Rehearsal},
     buffer::Retention,
     config::RejectsConfig,
-    inputs::Inputs,
+    inputs::{Inputs, SourceLetters},
     items::{FindLetters, rejected_inputs},
     siblings::Siblings,
     sink::{JobSinks, Unreadable},
@@ -155,6 +157,8 @@ pub(super) struct Rejects {
     first_load: Option<u64>,
     log: DeadLetterLog,
     has_warned_of_replay: bool,
+    /// The sink has dealt with its last rejection by leaving the record out, and not by declining the batch.
+    sink_leaves_out: bool,
     /// A plain retry has not helped, so a search names the input of a blockage.
     pub(super) locates_blockage: bool,
 }
@@ -196,6 +200,7 @@ impl Rejects {
             first_load: is_first_load.then_some(0),
             log: DeadLetterLog::default(),
             has_warned_of_replay: false,
+            sink_leaves_out: false,
             locates_blockage: false,
         }
     }
@@ -234,7 +239,7 @@ impl Rejects {
     }
 
     fn replay_bytes(&self) -> usize {
-        self.buffer.bytes().saturating_add(self.inputs.copied_bytes)
+        self.buffer.bytes().saturating_add(self.inputs.copied_bytes + self.inputs.maker_bytes)
     }
 
     fn is_buffer_exceeded(&self) -> bool {
@@ -307,7 +312,11 @@ impl Rejects {
         if self.is_buffering() && (must_keep || !self.is_buffer_exceeded()) {
             return;
         }
-        self.buffer.outputs.release();
+        let released = self.buffer.outputs.release();
+        // A sink with a write time holds locks while the job frees its records.
+        if self.config.write_time.is_some() {
+            drop_elsewhere(released.iter().map(Batch::len).sum(), released);
+        }
         // Without its outputs, a rejected checkpoint needs a replay in any case. A rewind does that in bounded memory.
         // It is ruled out if the source has copied records (`copied_bytes`), because that one must not be read twice.
         // `may_hide_state` excludes a repeatable step, which rewinds anyway, and an async one, whose responses vary.
@@ -360,20 +369,29 @@ impl Rejects {
         Ok(sink.discard().await?)
     }
 
-    /// Commits a checkpoint that the sink has rejected.
+    /// Commits a checkpoint that the sink has rejected. The transform holds the lock `gate` for each of its batches.
     pub(super) async fn search(
         &mut self,
         checkpoints: &mut impl Checkpoints,
         end: &Mark,
         open: Totals,
         timing: Timing,
+        gate: Shared<()>,
     ) -> Result<Searched, JobError> {
         let Some(error) = self.sink_error.clone() else { return Ok(Searched::Committed) };
         self.buffer.retention = self.buffer.retention.after_rejection(open.records_in, self.traits.step.is_repeatable);
         self.buffer.clean_checkpoints = 0;
         let groups = self.buffer.take_groups();
         let load = self.load(timing); // Whether this is a first load, which the budget may postpone.
-        let searched = Search::new(self, checkpoints, groups, end, open, error).run(load).await?;
+        self.inputs.begin_search(gate);
+        // A search that needs the source should wait for it before its transaction holds locks. Under `skip`, the
+        // transform changes the allowance.
+        if !self.inputs.are_kept() || !self.traits.has_letter_sink || self.config.allowance.is_some() {
+            self.inputs.pause_transform().await;
+        }
+        let searched = Search::new(self, checkpoints, groups, end, open, error).run(load).await;
+        self.inputs.end_search();
+        let searched = searched?;
         if searched == Searched::Postponed {
             // A sink that needs a transaction per input must not wait for several more.
             self.first_load = Some(if self.config.is_per_input { open.records_in + 1 } else { open.records_in * 2 });

@@ -57,9 +57,10 @@ impl Outputs {
         }
     }
 
-    /// Drops the outputs that the sink has seen.
-    pub(super) fn release(&mut self) {
-        self.lost += self.kept.drain(..).map(|batch| batch.len()).sum::<usize>();
+    /// Gives up the outputs that the sink has seen.
+    pub(super) fn release(&mut self) -> Vec<Batch> {
+        self.lost += self.kept.iter().map(Batch::len).sum::<usize>();
+        std::mem::take(&mut self.kept)
     }
 
     pub(super) fn into_batches(self) -> Vec<Batch> {

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 
 use super::{
     Allowance, DeadLetter, Inputs,
-    inputs::LetterOf,
+    inputs::SourceLetters,
     items::{FindLetters, ItemType},
 };
 use crate::{
@@ -28,7 +28,7 @@ pub(in crate::job) struct Transformation {
     /// `Some` if the job has a dead-letter sink.
     letters: Option<ItemType>,
     items: ItemType,
-    pub(in crate::job) letter_of: LetterOf,
+    pub(in crate::job) source_letters: SourceLetters,
     pub(in crate::job) allowance: Option<Arc<Allowance>>,
 }
 
@@ -40,6 +40,19 @@ pub(in crate::job) struct Traits {
     pub(in crate::job) find_letters: FindLetters,
     /// Set for a job with state, which rejects outputs instead of inputs.
     pub(super) output_type: Option<ItemType>,
+    /// Set for a job with a dead-letter sink.
+    letter_type: Option<ItemType>,
+}
+
+impl Traits {
+    /// The dead letter that replaces the outputs of a rejected input.
+    pub(super) fn letter_for(&self, rejection: &Rejection) -> Result<Batch, JobError> {
+        let items = self.letter_type.ok_or_else(|| JobError::Rejected(rejection.clone()))?;
+        let input = rejection.input.as_ref().ok_or_else(|| {
+            JobError::Transform(Cause::new("the rejected input is missing").or_position(ending_at(&rejection.position)))
+        })?;
+        Ok((items.from_letter)(input.letter.clone()))
+    }
 }
 
 /// A call of the timers.
@@ -53,15 +66,26 @@ pub(in crate::job) struct Firing {
 
 impl Transformation {
     /// `items` is the type of the outputs.
-    pub(in crate::job) fn new(step: DynStep, letter_of: LetterOf, items: ItemType, has_letters: bool) -> Self {
+    pub(in crate::job) fn new(
+        step: DynStep,
+        source_letters: SourceLetters,
+        items: ItemType,
+        has_letters: bool,
+    ) -> Self {
         let letters = has_letters.then_some(items);
-        Self { step, letters, items, letter_of, allowance: None }
+        Self { step, letters, items, source_letters, allowance: None }
     }
 
     pub(in crate::job) fn traits(&self) -> Traits {
         let find_letters = self.letters.map_or::<FindLetters, _>(|_| Vec::new(), |items| items.find_letters);
         let output_type = self.step.properties.is_stateful.then_some(self.items);
-        Traits { step: self.step.properties, has_letter_sink: self.letters.is_some(), find_letters, output_type }
+        Traits {
+            step: self.step.properties,
+            has_letter_sink: self.letters.is_some(),
+            find_letters,
+            output_type,
+            letter_type: self.letters,
+        }
     }
 
     /// Calls the timers that are due. Dead letters stand in for the outputs that a later step rejects.
@@ -143,15 +167,6 @@ impl Transformation {
         Some(self.replacement(input.letter.clone()))
     }
 
-    /// The dead letter that replaces the outputs of a rejected input.
-    pub(super) fn letter_for(&self, rejection: &Rejection) -> Result<Batch, JobError> {
-        let items = self.letters.ok_or_else(|| JobError::Rejected(rejection.clone()))?;
-        let input = rejection.input.as_ref().ok_or_else(|| {
-            JobError::Transform(Cause::new("the rejected input is missing").or_position(ending_at(&rejection.position)))
-        })?;
-        Ok((items.from_letter)(input.letter.clone()))
-    }
-
     /// A job without a dead-letter sink drops a skipped input.
     fn replacement(&self, letter: DeadLetter) -> Batch {
         self.letters.map(|items| (items.from_letter)(letter)).unwrap_or_default()
@@ -195,7 +210,12 @@ impl Transformation {
                 letters.push(Batch::default());
                 continue;
             }
-            let rejection = match inputs.rejection(input, RuntimeError::InvalidRecord(cause.clone())).await {
+            let error = RuntimeError::InvalidRecord(cause.clone());
+            let fetched = match inputs.kept_rejection(input, &error) {
+                Some(rejection) => Ok(rejection),
+                None => inputs.rejection(input, error).await,
+            };
+            let rejection = match fetched {
                 Ok(fetched) => fetched,
                 Err(why) if why.is_temporary() => return Err(JobError::Source(why)),
                 Err(why) => {
@@ -207,7 +227,7 @@ impl Transformation {
                     ));
                 }
             };
-            letters.push(self.letter_for(&rejection)?);
+            letters.push(self.traits().letter_for(&rejection)?);
         }
         let indexes: Vec<_> = rejected.keys().copied().collect();
         // With state, an input's other outputs may belong to earlier inputs, so the letter is added to them.

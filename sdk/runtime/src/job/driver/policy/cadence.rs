@@ -47,7 +47,7 @@ const BACKLOG_BYTES_PER_MS: u128 = 5 << 10;
 const BURST_BYTES: usize = 512 << 10;
 /// The collected output at which a transaction begins under a backlog, and at which it begins in any case.
 const MIN_STREAMED_BYTES: u64 = 256 << 10;
-pub(super) const MAX_COLLECTED_BYTES: u64 = 8 << 20;
+pub(in crate::job::driver) const MAX_COLLECTED_BYTES: u64 = 8 << 20;
 /// Under a backlog, a transaction also begins at this many records whose size only the sink can tell.
 const MAX_UNSIZED_RECORDS: usize = 64;
 /// This many checkpoints with dead letters may be prompt. Later ones follow the dead-letter sink's interval, which

@@ -12,9 +12,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-pub(super) use self::cadence::Arrival;
+pub(super) use self::{
+    cadence::{Arrival, MAX_COLLECTED_BYTES},
+    write_limit::READS_PER_CHECKPOINT,
+};
 use self::{
-    cadence::{Cadence, MAX_COLLECTED_BYTES, Open},
+    cadence::{Cadence, Open},
     write_limit::WriteLimit,
 };
 use super::config::JobConfig;

@@ -6,7 +6,7 @@ const FIRST_RECORDS: u64 = 128;
 const MIN_RECORDS: u64 = 16;
 const MAX_GROWTH: u64 = 16;
 /// A checkpoint ends after a whole read, so it exceeds its limit by at most this part.
-const READS_PER_CHECKPOINT: u64 = 4;
+pub(in crate::job::driver) const READS_PER_CHECKPOINT: u64 = 4;
 /// Writing takes at least this many times as long as the rest of a commit, or a distant server would get ever smaller
 /// ones.
 const COST_FACTOR: u32 = 2;

@@ -27,6 +27,7 @@ use super::{
     Checkpoints, Commit, Firing, Rejects, Searched,
     budget::{Load, Tally},
     causes::Causes,
+    dropping::drop_elsewhere,
     outputs::{Group, Groups},
     topics::Topics,
 };
@@ -217,6 +218,7 @@ impl<'a, C: Checkpoints> Search<'a, C> {
             if self.piece.error_after_commit.is_none() && self.piece.inputs.end == self.groups.len() {
                 // After a rejection, the next checkpoint goes straight to a search.
                 self.rejects.sink_error = self.rejected.into_values().next();
+                drop_elsewhere(self.groups.len(), self.slots);
                 return Ok(Searched::Committed);
             }
             self.flush_commits().await?;

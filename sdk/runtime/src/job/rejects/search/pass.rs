@@ -91,15 +91,16 @@ impl<C: Checkpoints> Search<'_, C> {
         let mut queue = VecDeque::from(queue.to_vec());
         let mut stride = Stride::new();
         let mut postponed = Vec::new();
-        let mut max_records = self.checkpoints.sink().batch_records();
+        let small_chunk = self.checkpoints.sink().batch_records();
         let large_chunk =
-            self.rejects.config.max_write_records.unwrap_or(max_records.saturating_mul(BATCHES_PER_LARGE_CHUNK));
+            self.rejects.config.max_write_records.unwrap_or(small_chunk.saturating_mul(BATCHES_PER_LARGE_CHUNK));
         let mut began: Option<Instant> = None;
         while let Some(&next) = queue.front() {
             self.report_progress();
             if let Some(began) = began.filter(|_| queue.back().is_some_and(|last| last + 1 == self.piece.inputs.end)) {
                 self.check_duration(began.elapsed(), next)?;
             }
+            let max_records = if self.rejects.sink_leaves_out { large_chunk } else { small_chunk };
             let chunk = self.next_chunk(&queue, stride.limit(), max_records);
             let written_before = self.checkpoints.sink().time_writing();
             let tried = self.try_chunk(&chunk).await?;
@@ -115,12 +116,13 @@ impl<C: Checkpoints> Search<'_, C> {
                     rejected.iter().rev().for_each(|(input, _)| queue.push_front(*input));
                     for (input, error) in rejected {
                         self.reject(input, error).await?;
-                        max_records = large_chunk;
+                        self.rejects.sink_leaves_out = true;
                     }
                     continue;
                 }
             };
             stride.rejected(chunk.len(), suspect);
+            self.rejects.sink_leaves_out = false;
             let &[input] = chunk.as_slice() else { continue };
             if may_postpone && error.staging_scope() == Some(ErrorScope::Reference) {
                 postponed.extend(queue.pop_front());

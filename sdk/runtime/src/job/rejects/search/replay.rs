@@ -41,9 +41,13 @@ impl<C: Checkpoints> Search<'_, C> {
     }
 
     async fn make_letter(&mut self, input: usize, error: RuntimeError) -> Result<(), JobError> {
-        let mut rejection = self.rejection(input, error).await?;
+        self.last_error = error.clone();
+        let mut rejection = match self.rejects.inputs.kept_rejection(input, &error) {
+            Some(rejection) if self.firing.is_none() => rejection,
+            _ => self.rejection(input, error).await?,
+        };
         self.show_only_output(input, &mut rejection);
-        let emitted = self.rejects.transformation.lock().await.letter_for(&rejection)?;
+        let emitted = self.rejects.traits.letter_for(&rejection)?;
         let count = emitted.len();
         let slot = self.letters.get(&input).map_or(self.groups.len() + self.letters.len(), |group| group.slot);
         let group = Group::new(slot, count);
