@@ -218,12 +218,16 @@ impl<D: Driver, R: Send + Sync + 'static> Replica<D, R> {
         records: &[R],
         batch: Range<usize>,
     ) -> Result<(), Interruption> {
-        self.0.open_for_records(transaction).await?.run("SAVEPOINT ratified_check").await?;
+        let open = self.0.open_for_records(transaction).await?;
+        open.forget_batch_savepoint();
+        open.run("SAVEPOINT ratified_check").await?;
         self.write(transaction, records, batch, Calls::PerRecord).await?;
         self.0.handler.invalidation.mark_stale(); // The program's `on_invalidate` must run after a rollback.
         let warnings = D::Dialect::AFTER_ROLLBACK;
         let undo = format!("ROLLBACK TO SAVEPOINT ratified_check{warnings}; RELEASE SAVEPOINT ratified_check");
-        let reply = self.0.open_for_records(transaction).await?.connection.run(undo).await;
+        let open = self.0.open_for_records(transaction).await?;
+        open.forget_batch_savepoint();
+        let reply = open.connection.run(undo).await;
         let reply = reply.map_err(|failure| self.0.control.failed(failure))?;
         if reply.has(NOT_UNDONE) { Err(Interruption::NotUndone) } else { Ok(()) }
     }

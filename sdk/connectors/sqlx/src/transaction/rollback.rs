@@ -90,6 +90,11 @@ impl<D: Driver> Open<D> {
         Ok(())
     }
 
+    /// Call this at both ends of a savepoint that encloses batches. Releasing either would remove the other.
+    pub(crate) const fn forget_batch_savepoint(&mut self) {
+        self.batch_savepoint = None;
+    }
+
     /// Undoes a rejected batch. Returns `false` if some of it may be left, so that the transaction cannot continue.
     /// Fails if the cause is not a record.
     pub(crate) async fn undo_batch(&mut self, failure: &Failure) -> Result<bool, SinkError> {
