@@ -88,7 +88,8 @@ async fn many_and_large_letters_keep_their_order<DB: Db>(bank: Bank<DB>) {
 async fn letters_keep_any_text<DB: Db>(bank: Bank<DB>) {
     bank.sql("ALTER TABLE rejects ADD seq serial");
     let lines = [r"it's \' \\ \n \044 $1 $$ $letters$; -- /* ? %", "tab\tand é $letters$ \\", "1$2"].map(str::to_owned);
-    bank.job_from(JsonLinesSource::new(input(bank.dir.path(), &lines)), booking(&bank.pool)).run().await.unwrap();
+    let path = input(bank.dir.path(), &[&[line(0, 1)], &lines[..]].concat());
+    bank.job_from(JsonLinesSource::new(path), booking(&bank.pool)).run().await.unwrap();
     let in_hex = if DB::IS_POSTGRES { "upper(encode(convert_to(content, 'UTF8'), 'hex'))" } else { "hex(content)" };
     let expected = lines.map(|line| String::from_iter(line.bytes().map(|byte| format!("{byte:02X}"))));
     assert_eq!(bank.sql(&format!("SELECT {in_hex} FROM rejects ORDER BY seq")), expected.join("\n"));

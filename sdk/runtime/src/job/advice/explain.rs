@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     commit::{Conflict, RuntimeError},
-    connector::{InputName, Replacement, Replay, Rows},
+    connector::{DeadLetter, InputName, Replacement, Replay, Rows},
     error::{Cause, SinkError},
     job::{
         JobError, PositionError, Rejection,
@@ -174,7 +174,9 @@ fn of_rejected_letter(cause: &Cause) -> Message {
          fix the input",
         cause.position().unwrap_or("an input")
     );
-    let is_long = cause.input().is_some_and(|input| input.letter.clone().shorten());
+    // This letter's reason is the sink's error, which the rejected one did not have.
+    let is_long =
+        cause.input().is_some_and(|input| DeadLetter { reason: String::new(), ..input.letter.clone() }.shorten());
     Message::new(text, is_long.then(|| Line::command("If the letter is too large, to write a shortened one", "skip")))
 }
 
