@@ -85,8 +85,8 @@ pub trait JobSource: Send + Sized + 'static {
     fn dead_letter(record: &RecordOf<Self>, reason: String) -> DeadLetter;
 
     /// Keeps what the dead letters of these records need, without their values. While its sink rejects records, a job
-    /// then need not read them again. Only a source that cannot [copy](Source::copy_record) its records gains from this.
-    /// Default: `None`.
+    /// then need not read them again. Only a source that cannot [copy](Source::copy_record) its records gains from
+    /// this. Default: `None`.
     fn letter_maker(records: &[RecordOf<Self>]) -> Option<LetterMaker> {
         let _ = records;
         None

@@ -113,8 +113,8 @@ fn value_of<J: JobSource>(record: RecordOf<J>) -> Item<J::Value> {
 ///
 /// Each stage is at most three batches ahead of the next. The job sizes its reads so that a batch takes at most about 1
 /// MiB of memory and one second of work. With `map_async`, a batch still has at least four inputs per concurrent call.
-/// While a sink with a [write time](crate::CheckpointHint::write_time) writes a checkpoint, the job reads and transforms
-/// the next one, up to about 8 MiB.
+/// While a sink with a [write time](crate::CheckpointHint::write_time) writes a checkpoint, the job reads and
+/// transforms the next one, up to about 8 MiB.
 #[must_use]
 pub struct Pipeline<J: JobSource, V, const IS_SOURCE: bool = false, E = BoxError> {
     name: String,
