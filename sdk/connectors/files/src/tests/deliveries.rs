@@ -185,7 +185,27 @@ async fn an_encoding_that_is_declared_too_late_is_no_changed_file() {
     let position = source.position();
     let mut source = FileSource::from(LineSource::new(&path).encoding(TextEncoding::WINDOWS_1252));
     let error = source.seek(Some(&position)).await.unwrap_err().to_string();
-    assert!(error.contains("its first 3 lines were read as UTF-8"), "{error}");
+    assert!(error.contains("it was read as UTF-8 up to line 3,"), "{error}");
+}
+
+#[tokio::test]
+async fn both_remedies_for_a_file_with_two_encodings_give_the_right_text() {
+    let (_dir, path) = file("Zoë\n".as_bytes());
+    let declared = |encoding| FileSource::from(LineSource::new(&path).encoding(encoding));
+    let read = async |from| {
+        let (records, _) = read_all(&mut declared(TextEncoding::UTF_8), from, 9).await.unwrap();
+        Vec::from_iter(records.iter().map(|record| record.value().cloned()))
+    };
+    let (_, positions) = read_all(&mut FileSource::from(LineSource::new(&path)), None, 9).await.unwrap();
+    append(&path, b"Ren\xe9\n");
+    let error = declared(TextEncoding::WINDOWS_1252).seek(positions.last()).await.unwrap_err().to_string();
+
+    assert!(error.contains("up to line 1, so its encoding cannot change. Declare UTF-8, which makes"), "{error}");
+    assert_eq!(read(positions.last()).await, [None]);
+
+    assert!(error.contains("convert only those lines to UTF-8. Then declare UTF-8, empty the output"), "{error}");
+    std::fs::write(&path, "Zoë\nRené\n").unwrap();
+    assert_eq!(read(None).await, [Some("Zoë".to_owned()), Some("René".to_owned())]);
 }
 
 #[tokio::test]

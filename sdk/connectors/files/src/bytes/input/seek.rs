@@ -26,9 +26,11 @@ impl Input {
                 Ok(())
             }
             Err(FileSourceError::Changed { .. }) if self.was_read_as_utf8(to) => {
+                // A reload in the declared encoding would garble the lines that are UTF-8.
                 let why = format!(
-                    "its first {} lines were read as UTF-8, so its encoding cannot change. Declare UTF-8 again, and \
-                     correct the dead letters. To load it all again instead, empty the output and use `reset`",
+                    "it was read as UTF-8 up to line {}, so its encoding cannot change. Declare UTF-8, which makes the \
+                     lines in another encoding dead letters. To load it all again instead, first convert only those \
+                     lines to UTF-8. Then declare UTF-8, empty the output and use `reset`",
                     to.lines
                 );
                 Err(failed(self.path())(std::io::Error::other(why)))
