@@ -13,7 +13,7 @@ use clap::Parser;
 use ratified::{
     ApiOptions, BoxError, CoordinatorApi, TwoPhaseSink, TxnQuery, TxnState,
     engine::SinkBuilder,
-    job::{CustomSource, Job, JobBuilder, JobCommand, JobSource, RetryPolicy, State, StateDirectory},
+    job::{CustomSource, DeadLetter, Job, JobBuilder, JobCommand, JobSource, RetryPolicy, State, StateDirectory},
     pending::FileStore,
     prelude::JobExt as _,
     sinks::{
@@ -214,8 +214,13 @@ impl Workload {
     ) -> Result<(), BoxError> {
         let this = self.clone();
         let control = self.control.clone();
+        let convert = |letter: &DeadLetter| L::Record::from(Row::of_letter(letter));
+        let job = if self.spec.joins_letters {
+            job.dead_letters_with(letters, convert)
+        } else {
+            job.dead_letters_with(self.instrument(LETTERS, letters), convert)
+        };
         let job = job
-            .dead_letters_with(self.instrument(LETTERS, letters), |letter| L::Record::from(Row::of_letter(letter)))
             .checkpoint_records(self.spec.per_txn)
             .checkpoint_interval(self.spec.interval.unwrap_or(CHECKPOINT_INTERVAL))
             .batch_records(self.batch_records());

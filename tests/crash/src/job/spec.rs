@@ -185,6 +185,9 @@ pub struct JobSpec {
     pub connector: Connector,
     /// Whether the output is a `Composite` of the connector and a [`COPY`].
     pub is_composite: bool,
+    /// Whether the dead letters can join the output's transaction. Their sink then shares the output's connections,
+    /// and has no kill points, because a wrapped sink always stages.
+    pub joins_letters: bool,
     /// Replaces the usual source or sink.
     pub variant: Option<Variant>,
     /// The coordinator's URL.
@@ -244,6 +247,7 @@ impl JobSpec {
             api,
             connector: Connector::Files,
             is_composite: false,
+            joins_letters: false,
             variant: None,
             url,
             name: name.to_owned(),

@@ -31,7 +31,14 @@ use crate::{
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_crash-job");
 /// The transactions that are added when a job runs out of input. Any job passes each of its points three times in them.
 const ROUND_TXNS: u64 = 6;
+/// Consecutive transactions of a client get different sessions, and a restarted server is used at once.
+pub(crate) const POOLER_SETTINGS: &str = "pool_mode = transaction\nserver_round_robin = 1\nserver_login_retry = 0";
 const FENCED: [&str; 2] = ["was opened by a newer owner", "was superseded by attempt"];
+
+/// Whether jobs reach PostgreSQL through PgBouncer in transaction mode, where their sink supports that.
+pub(crate) fn has_pooler() -> bool {
+    std::env::var_os("TEST_POOLER").is_some()
+}
 
 /// A connector's servers and its independent reader.
 pub(crate) trait Destination {
@@ -42,6 +49,11 @@ pub(crate) trait Destination {
 
     /// Whether a named job or sink commits directly.
     fn decides(&self) -> bool {
+        false
+    }
+
+    /// Whether dead letters can join the transaction of a direct commit.
+    fn joins_letters(&self) -> bool {
         false
     }
 
@@ -148,6 +160,8 @@ pub(crate) struct Harness<D> {
     pub(crate) changed_api: Api,
     /// Whether new jobs keep their state in the destination.
     pub(crate) has_no_disk: bool,
+    /// Whether new jobs stage their dead letters, although those could join the output's transaction.
+    pub(crate) stages_letters: bool,
     coordinator: CoordinatorProcess,
     dir: TempDir,
 }
@@ -156,7 +170,7 @@ impl<D: Destination> Harness<D> {
     pub(crate) fn new(destination: D) -> Self {
         let dir = TempDir::new().unwrap();
         let coordinator = CoordinatorProcess::start(Path::new(PROGRAM), dir.path()).unwrap();
-        Self { destination, changed_api: Api::Named, has_no_disk: false, coordinator, dir }
+        Self { destination, changed_api: Api::Named, has_no_disk: false, stages_letters: false, coordinator, dir }
     }
 
     /// A new job without input. If the API has dead letters, each transaction has both kinds.
@@ -168,7 +182,9 @@ impl<D: Destination> Harness<D> {
         let connector = self.destination.connector();
         let bad_every = api.has_dead_letters().then_some(10);
         let traces_claims = connector == Connector::Files || Steps::affordable() == Steps::Every;
-        let job = JobSpec { connector, bad_every, traces_claims, has_no_disk: self.has_no_disk, records: 0, ..job };
+        let has_no_disk = self.has_no_disk;
+        let joins_letters = self.destination.joins_letters() && !self.stages_letters;
+        let job = JobSpec { connector, bad_every, traces_claims, has_no_disk, joins_letters, records: 0, ..job };
         self.destination.create(&job);
         Case {
             harness: self,

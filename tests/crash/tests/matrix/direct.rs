@@ -2,7 +2,7 @@
 
 use ratified_crash::{
     Lost, Sabotage,
-    job::{Api, OUT},
+    job::{Api, LETTERS, OUT},
     plan::Fault,
 };
 
@@ -19,6 +19,33 @@ impl<D: Destination> Harness<D> {
             case.inject_at(step, 2, fault)?;
         }
         case.verify()
+    }
+
+    /// Joined letters appear with the output's commit. Staged ones follow it, and a job can change between the two.
+    pub(crate) fn joins_and_stages_letters(&mut self) -> Checked {
+        let mut case = self.case(Api::Named);
+        for (point, is_committed) in [("prepared", false), ("local", true)] {
+            case.kill_at(point, 1)?;
+            let are_empty = [OUT, LETTERS].map(|part| case.read(part).is_empty());
+            case.require(are_empty == [!is_committed; 2], || format!("the letters did not join at {point}"))?;
+        }
+        for point in STEPS {
+            for joins_letters in [false, true] {
+                case.job.joins_letters = joins_letters;
+                case.kill_at(point, 2)?;
+            }
+        }
+        case.verify()
+    }
+
+    /// Kills a job whose dead letters are staged, as they are for another database or a wrapped sink.
+    pub(crate) fn kill_with_staged_letters(&mut self) -> Checked {
+        self.stages_letters = true;
+        self.kill_everywhere(Api::Named)?;
+        self.strike_direct_steps(&[Fault::Zombie, Fault::KillJobAndServer(0)])?;
+        self.lose_direct_commits()?;
+        self.has_no_disk = true;
+        self.kill_everywhere(Api::Named)
     }
 
     /// Drops commits and their responses, and kills the job while it finds out which.

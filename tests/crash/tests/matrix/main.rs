@@ -6,7 +6,8 @@
 //! A test whose name starts with `slow_` runs only in `scripts/campaign`. CI always runs [`main_points`].
 //!
 //! `TEST_SEED` and `TEST_KILLS` set the schedule of the random kills. `TEST_STRIDE=1` makes every change at every step,
-//! and kills the commands, with all connectors.
+//! and kills the commands, with all connectors. `TEST_SQL_DRIVER` chooses the driver of `SqlSink`, and `TEST_POOLER=1`
+//! puts PgBouncer in front of PostgreSQL.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a failure here is a failed test")]
 #![cfg_attr(not(feature = "connectors"), allow(dead_code, reason = "the other connectors use the rest of the harness"))]
 

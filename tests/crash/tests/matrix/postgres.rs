@@ -5,10 +5,14 @@ use ratified_crash::{
     job::{Api, Connector, JobSpec, LETTERS, OUT, PostgresMode, Row},
     plan::Fault,
 };
-use ratified_servers::{Postgres, postgres::SUPERUSER, tally};
+use ratified_servers::{
+    Postgres,
+    postgres::{Pooler, SUPERUSER},
+    tally,
+};
 
 use crate::{
-    case::{Checked, Destination, Harness, backup},
+    case::{Checked, Destination, Harness, POOLER_SETTINGS, backup, has_pooler},
     changes::{Steps, copy_dir, is_campaign},
     wrong_copies::{WrongCopy, aliased, connected},
 };
@@ -29,17 +33,22 @@ const KEYED: &str = "
 pub(crate) struct Tables {
     pub(crate) server: Postgres,
     mode: PostgresMode,
+    pooler: Option<Pooler>,
     clone: Option<Postgres>,
 }
 
 impl Tables {
     pub(crate) fn start(mode: PostgresMode) -> Self {
         let can_prepare = if is_direct(mode) { "0" } else { "100" };
-        Self {
-            server: Postgres::start_with(&[NO_FSYNC, ("max_prepared_transactions", can_prepare)]),
-            mode,
-            clone: None,
-        }
+        let server = Postgres::start_with(&[NO_FSYNC, ("max_prepared_transactions", can_prepare)]);
+        let can_pool = is_direct(mode) || mode == PostgresMode::Ledger;
+        let pooler = (can_pool && has_pooler()).then(|| server.pooler(POOLER_SETTINGS));
+        Self { server, mode, pooler, clone: None }
+    }
+
+    /// The URL for jobs.
+    fn url(&self) -> String {
+        self.pooler.as_ref().map_or_else(|| self.server.url(), Pooler::url)
     }
 
     fn is_keyed(&self) -> bool {
@@ -63,7 +72,7 @@ pub(crate) fn in_schema(server: &Postgres, job: &JobSpec, statements: &str) -> S
 
 impl Destination for Tables {
     fn connector(&self) -> Connector {
-        Connector::Postgres(self.server.url(), self.mode)
+        Connector::Postgres(self.url(), self.mode)
     }
 
     fn steps(&self) -> &[&str] {
@@ -77,6 +86,10 @@ impl Destination for Tables {
     }
 
     fn decides(&self) -> bool {
+        is_direct(self.mode)
+    }
+
+    fn joins_letters(&self) -> bool {
         is_direct(self.mode)
     }
 
@@ -249,6 +262,16 @@ fn direct_commits_survive_kills_of_job_and_coordinator_and_lost_responses() -> C
 }
 
 #[test]
+fn dead_letters_join_a_direct_commit_or_are_staged() -> Checked {
+    Harness::new(Tables::start(PostgresMode::Direct)).joins_and_stages_letters()
+}
+
+#[test]
+fn slow_direct_commits_with_staged_letters_survive_kills() -> Checked {
+    Harness::new(Tables::start(PostgresMode::Direct)).kill_with_staged_letters()
+}
+
+#[test]
 fn slow_direct_commits_survive_kills_of_the_server() -> Checked {
     Harness::new(Tables::start(PostgresMode::Direct))
         .strike_direct_steps(&[Fault::KillServer(0), Fault::KillJobAndServer(0)])
@@ -286,7 +309,7 @@ impl Mirror {
 
 impl Destination for Mirror {
     fn connector(&self) -> Connector {
-        Connector::Mirror { source: self.source.url(), target: self.target.server.url() }
+        Connector::Mirror { source: self.source.url(), target: self.target.url() }
     }
 
     fn steps(&self) -> &[&str] {

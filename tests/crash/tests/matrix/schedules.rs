@@ -36,6 +36,7 @@ impl<D: Destination> Case<'_, D> {
     fn main_points(&self) -> Vec<String> {
         let of_api: &[&str] = match self.job.api {
             Api::Loop if self.is_direct() => &["prepared", "local"],
+            _ if self.is_direct() && self.job.joins_letters => &["prepared", "local"],
             _ if self.is_direct() => &["prepared", "local", "letters.commit"],
             Api::Named | Api::Stateful => &["letters.commit"],
             Api::Plain | Api::Loop => &[],

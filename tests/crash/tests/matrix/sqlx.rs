@@ -14,12 +14,17 @@ use ratified_crash::{
     job::{ACCOUNTS, Api, Connector, JobSpec, OUT, Row, SqlDialect, Transfer},
     plan::Fault,
 };
-use ratified_servers::{Postgres, SqlServer, process::wait_for, tally};
+use ratified_servers::{
+    Postgres, SqlServer,
+    postgres::{Pooler, SUPERUSER},
+    process::wait_for,
+    tally,
+};
 use ratified_sqlx::dialect::{self, Dialect as _};
 use sqlx::{AssertSqlSafe, Connection, Database, Executor};
 
 use crate::{
-    case::{Checked, Destination, Harness, block_on},
+    case::{Checked, Destination, Harness, POOLER_SETTINGS, block_on, has_pooler},
     wrong_copies::{WrongCopy, aliased},
 };
 
@@ -89,6 +94,8 @@ where
 /// Each job has a schema with its accounts, its rows and the sink's control tables.
 pub(crate) struct Bank {
     server: SqlServer,
+    /// It passes on no search path, so a job logs in as the role that has its schema's name.
+    pooler: Option<Pooler>,
     dialect: SqlDialect,
     deposits: Arc<Mutex<Deposits>>,
 }
@@ -99,6 +106,12 @@ impl Bank {
             SqlDialect::Postgres => SqlServer::Postgres(Postgres::start_with(&POSTGRES_SETTINGS)),
             SqlDialect::MySql => SqlServer::mariadb(),
         };
+        let pooler = match &server {
+            SqlServer::Postgres(server) if has_pooler() => Some(server.pooler(&format!(
+                "{POOLER_SETTINGS}\nauth_user = {SUPERUSER}\nignore_startup_parameters = extra_float_digits"
+            ))),
+            _ => None,
+        };
         let deposits = Arc::default();
         let shared = Arc::downgrade(&deposits);
         let url = server.url(ANY_SCHEMA);
@@ -106,7 +119,15 @@ impl Bank {
             SqlDialect::Postgres => keep_depositing::<sqlx::Postgres>(&url, &shared),
             SqlDialect::MySql => keep_depositing::<sqlx::MySql>(&url, &shared),
         });
-        Harness::new(Self { server, dialect, deposits })
+        Harness::new(Self { server, pooler, dialect, deposits })
+    }
+
+    fn create_schema(&self, schema: &str, statements: &str) {
+        self.server.create(schema, statements);
+        let find_role = format!("SELECT 1 FROM pg_roles WHERE rolname = '{schema}'");
+        if self.pooler.is_some() && self.server.sql(schema, &find_role).is_empty() {
+            self.server.sql(schema, &format!("CREATE ROLE {schema} LOGIN SUPERUSER PASSWORD 'secret'"));
+        }
     }
 
     fn check_balances(&self, job: &JobSpec, rows: &[Row]) {
@@ -132,7 +153,7 @@ impl Bank {
             SqlDialect::MySql => dialect::MySql::control_tables(),
         };
         self.drop_schema(to);
-        self.server.create(to, &format!("{TABLES} {control}"));
+        self.create_schema(to, &format!("{TABLES} {control}"));
         self.copy_rows(&job.name, to);
     }
 
@@ -151,7 +172,7 @@ impl Bank {
 impl Destination for Bank {
     fn connector(&self) -> Connector {
         Connector::Sqlx(
-            self.server.url_template(),
+            self.pooler.as_ref().map_or_else(|| self.server.url_template(), |pooler| pooler.url_as("SCHEMA")),
             self.dialect,
             std::env::var("TEST_SQL_DRIVER").unwrap_or("sqlx".to_owned()),
         )
@@ -165,9 +186,13 @@ impl Destination for Bank {
         true
     }
 
+    fn joins_letters(&self) -> bool {
+        true
+    }
+
     fn create(&self, job: &JobSpec) {
         let ids: Vec<_> = (0..ACCOUNTS).map(|id| format!("({id})")).collect();
-        self.server.create(&job.name, &format!("{TABLES} INSERT INTO accounts (id) VALUES {}", ids.join(", ")));
+        self.create_schema(&job.name, &format!("{TABLES} INSERT INTO accounts (id) VALUES {}", ids.join(", ")));
         self.deposits.lock().unwrap().schema = Some(job.name.clone());
         wait_for("the other session's first deposit", || {
             (self.server.sql(&job.name, "SELECT sum(deposits) FROM accounts") != "0").then_some(())
@@ -215,7 +240,7 @@ impl Destination for Bank {
         let clone = aliased(job, "clone");
         self.clone_schema(job, clone.alias.as_ref().unwrap());
         let empty = aliased(job, "empty");
-        self.server.create(empty.alias.as_ref().unwrap(), "SELECT 1");
+        self.create_schema(empty.alias.as_ref().unwrap(), "SELECT 1");
         vec![("a clone", clone), ("missing tables", empty)]
     }
 
@@ -246,6 +271,8 @@ pub(crate) use on_both_servers;
 on_both_servers!(
     an_engine_and_an_own_loop_survive_kills,
     a_frozen_job_neither_blocks_its_successor_nor_commits,
+    dead_letters_join_a_commit_or_are_staged,
+    slow_jobs_with_staged_letters_survive_kills,
     slow_jobs_survive_kills_everywhere,
     slow_direct_commits_survive_kills_of_the_coordinator_and_lost_responses,
     slow_jobs_survive_kills_of_the_server,
@@ -268,6 +295,14 @@ fn a_frozen_job_neither_blocks_its_successor_nor_commits(mut harness: Harness<Ba
         case.require(start.elapsed() < TAKEOVER_TIMEOUT, || format!("the takeover took {:?}", start.elapsed()))?;
     }
     case.verify()
+}
+
+fn dead_letters_join_a_commit_or_are_staged(mut harness: Harness<Bank>) -> Checked {
+    harness.joins_and_stages_letters()
+}
+
+fn slow_jobs_with_staged_letters_survive_kills(mut harness: Harness<Bank>) -> Checked {
+    harness.kill_with_staged_letters()
 }
 
 fn slow_jobs_survive_kills_everywhere(mut harness: Harness<Bank>) -> Checked {

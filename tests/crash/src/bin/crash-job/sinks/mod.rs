@@ -41,7 +41,7 @@ pub(crate) async fn run(job: Workload) -> Result<(), BoxError> {
         #[cfg(feature = "parquet")]
         Connector::Batches => columnar::run(&job).await,
         #[cfg(feature = "postgres")]
-        Connector::Postgres(url, mode) => job.run(async |job, part| postgres::sink(job, part, url, *mode)).await,
+        Connector::Postgres(url, mode) => postgres::run(&job, url, *mode).await,
         #[cfg(feature = "postgres")]
         Connector::Mirror { source, target } => postgres::mirror(&job, source, target).await,
         #[cfg(feature = "sqlite")]

@@ -32,15 +32,34 @@ impl PgRecord for TableRow {
     }
 }
 
+pub(super) async fn run(job: &Workload, url: &str, mode: PostgresMode) -> Result<(), BoxError> {
+    let shared = database(url)?;
+    let connect = || if job.spec.joins_letters { Ok(shared.clone()) } else { database(url) };
+    job.run(async |job, part| sink_in(job, part, connect()?, mode)).await
+}
+
+fn database(url: &str) -> Result<Database, BoxError> {
+    Ok(Database::new(url)?.timeout(Duration::from_secs(20))?)
+}
+
+/// A sink with connections of its own.
 pub(super) fn sink(
     job: &Workload,
     part: &'static str,
     url: &str,
     mode: PostgresMode,
 ) -> Result<PostgresSink<TableRow>, BoxError> {
+    sink_in(job, part, database(url)?, mode)
+}
+
+fn sink_in(
+    job: &Workload,
+    part: &'static str,
+    database: Database,
+    mode: PostgresMode,
+) -> Result<PostgresSink<TableRow>, BoxError> {
     let schema = job.spec.alias.as_ref().unwrap_or(&job.spec.name);
     let table = |name| Table::new(format!("{part}_{name}"), ["key", "n", "value"])?.in_schema(schema);
-    let database = Database::new(url)?.timeout(Duration::from_secs(20))?;
     let pass = job.steps(part);
     let sink = PostgresSink::builder(database, [table("even")?, table("odd")?]).name(part).buffer_bytes(16);
     let sink = match mode {
