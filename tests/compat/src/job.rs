@@ -52,6 +52,11 @@ impl Job {
         self.uses_sqlx() || self.kind().starts_with("direct-tables")
     }
 
+    /// Whether the current code gives the job a commit row, which no earlier release can read.
+    pub(crate) fn gets_commit_row(&self) -> bool {
+        self.has_letter_table() || ["direct-postgres", "mirror"].contains(&self.kind())
+    }
+
     pub(crate) fn has_embedded_coordinator(&self) -> bool {
         self.kind() == "embedded" || self.case.starts_with("named-statedir-")
     }

@@ -18,6 +18,7 @@ mod input;
 mod interrupt;
 mod job;
 mod mariadb;
+mod migration;
 mod postgres;
 mod process;
 mod pulsar;
@@ -31,7 +32,7 @@ mod takeover;
 
 use std::path::{Path, PathBuf};
 
-pub use self::{rolling::rolling_upgrade, scenario::Scenario};
+pub use self::{migration::migrate, rolling::rolling_upgrade, scenario::Scenario};
 
 /// An earlier release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

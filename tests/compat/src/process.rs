@@ -72,6 +72,10 @@ impl Process {
         .await;
     }
 
+    pub(crate) fn has_exited(&mut self) -> bool {
+        self.launcher.try_wait().unwrap().is_some()
+    }
+
     pub(crate) fn assert_running(&mut self) {
         assert_eq!(self.launcher.try_wait().unwrap(), None, "{} exited", self.command);
     }

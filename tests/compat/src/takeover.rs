@@ -10,6 +10,7 @@ use tempfile::TempDir;
 use crate::{
     Api, Backend, Programs, Release, Scenario, cases, input,
     job::{self, Job},
+    migration::REFUSAL,
     process::{Coordinator, Process},
     scenario::expect_stop,
     server::Server,
@@ -18,7 +19,7 @@ use crate::{
 impl Scenario {
     /// Freezes a job of `old` at each step of a direct commit, lets `new` take over, and continues the old process.
     /// Then starts `old` again, on the same coordinator and on an empty one. On Kafka, a release before 0.5.0 must
-    /// reject the new marker. Returns the number of jobs.
+    /// reject the new marker, and every release must reject the commit row of a SQL sink. Returns the number of jobs.
     ///
     /// # Panics
     /// If a row or dead letter is lost or duplicated, or a process that was replaced keeps writing.
@@ -48,6 +49,11 @@ impl Scenario {
             replace(job, &coordinator, command(old, &coordinator, "old"), command(new, &coordinator, "new")).await;
             if backend == Backend::Kafka && !reads_new_markers {
                 refuse_rollback(command(old, &coordinator, "old"), || command(new, &coordinator, "new")).await;
+                continue;
+            }
+            if job.gets_commit_row() {
+                expect_stop(&mut command(old, &coordinator, "old"), REFUSAL).await;
+                Process::start(&mut command(new, &coordinator, "new")).succeeds().await;
                 continue;
             }
             if !job.is_diskless() {

@@ -5,12 +5,13 @@
 //!   data.
 //! * `compat takeover DIR [NAME...]` replaces running jobs of 0.3.0 and later that commit directly, and starts the old
 //!   program again.
+//! * `compat migrate DIR [WORD...]` migrates running jobs of 0.8.0 to the commit row.
 //!
-//! A name selects a release or a backend, as in `ad0744ae postgres`.
+//! A name selects a release or a backend, as in `ad0744ae postgres`. Words select trials, as in `tables kills`.
 
 use std::{env, error::Error, io, path::Path};
 
-use ratified_compat::{Api, Backend, Programs, Release, Scenario, rolling_upgrade};
+use ratified_compat::{Api, Backend, Programs, Release, Scenario, migrate, rolling_upgrade};
 
 const FIXTURE_ROWS: usize = 20;
 /// Divides into equal transactions. A job whose input has no end commits only full ones before it is stopped.
@@ -22,7 +23,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
         [_, command, dir, names @ ..] if command == "generate" => generate(Path::new(dir), names).await,
         [_, command, dir, names @ ..] if command == "campaign" => campaign(Path::new(dir), names, &current()?).await,
         [_, command, dir, names @ ..] if command == "takeover" => take_over(Path::new(dir), names, &current()?).await,
-        _ => return Err("usage: compat generate|campaign|takeover DIR [NAME...]".into()),
+        [_, command, dir, words @ ..] if command == "migrate" => {
+            let old = Programs::in_dir(&Path::new(dir).join(Release::Ninth.commit()));
+            let failed = migrate(&old, &current()?, words).await;
+            if !failed.is_empty() {
+                return Err(format!("these trials failed: {}", failed.join(", ")).into());
+            }
+        }
+        _ => return Err("usage: compat generate|campaign|takeover|migrate DIR [NAME...]".into()),
     }
     Ok(())
 }

@@ -1,5 +1,7 @@
 //! The jobs that store the formats which release 97c6e4c1 added, and further jobs of the SQL sinks.
 
+mod live;
+
 use futures_util::stream;
 use ratified::{job::Page, postgres::Table, prelude::*};
 use sqlx::{MySqlPool, PgPool};
@@ -23,7 +25,7 @@ pub(super) async fn run(case: &str) {
         "direct-tables" | "direct-tables-state" => copy_to_tables(case).await,
         "direct-sqlx-cached" => insert_with_invalidation().await,
         "direct-sqlx-mysql" | "direct-sqlx-mysql-state" => insert_into_mysql(case).await,
-        other => panic!("unknown case named-{other}"),
+        other => live::run(other.strip_prefix("live-").unwrap_or_else(|| panic!("unknown case named-{other}"))).await,
     }
 }
 
