@@ -11,16 +11,18 @@ use std::{io, process::ExitCode, sync::Arc, time::Duration};
 
 use clap::Parser;
 use ratified::{
-    ApiOptions, BoxError, CoordinatorApi, TwoPhaseSink, TxnQuery, TxnState,
+    ApiOptions, BoxError, Cause, CoordinatorApi, TwoPhaseSink, TxnQuery, TxnState,
     engine::SinkBuilder,
-    job::{CustomSource, DeadLetter, Job, JobBuilder, JobCommand, JobSource, RetryPolicy, State, StateDirectory},
+    job::{
+        CustomSource, DeadLetter, IntoSink, Job, JobBuilder, JobCommand, JobSource, RetryPolicy, State, StateDirectory,
+    },
     pending::FileStore,
     prelude::JobExt as _,
     sinks::{
         composite::Composite,
         file::{FileSink, TargetName},
     },
-    spi::{FileSinkTuning as _, RetryDelays},
+    spi::{FileSinkTuning as _, RetryDelays, SinkContext},
 };
 
 use self::input::{Counts, Numbers};
@@ -44,6 +46,23 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(3600);
 pub trait RowSink: TwoPhaseSink<Record: From<Row>> {}
 
 impl<S: TwoPhaseSink<Record: From<Row>>> RowSink for S {}
+
+/// A sink of the job's dead letters, or its builder.
+pub trait LetterSink: IntoSink<Sink: RowSink> {}
+
+impl<K: IntoSink<Sink: RowSink>> LetterSink for K {}
+
+/// Instruments a dead-letter sink once the job has built it.
+struct InstrumentedLetters<K>(Workload, K);
+
+impl<K: IntoSink> IntoSink for InstrumentedLetters<K> {
+    type Sink = InstrumentedSink<K::Sink>;
+
+    fn into_sink(self, context: &SinkContext) -> Result<Self::Sink, Cause> {
+        let Self(job, letters) = self;
+        Ok(job.instrument(LETTERS, letters.into_sink(context)?))
+    }
+}
 
 /// The child's side of a job.
 #[derive(Debug, Clone)]
@@ -159,8 +178,11 @@ impl Workload {
         &self,
         sink: impl AsyncFn(&Self, &'static str) -> Result<S, BoxError>,
     ) -> Result<(), BoxError> {
-        let out = sink(self, OUT).await?;
-        let letters = sink(self, LETTERS).await?;
+        self.run_with(sink(self, OUT).await?, sink(self, LETTERS).await?).await
+    }
+
+    /// Runs the job with these sinks.
+    pub async fn run_with(&self, out: impl RowSink, letters: impl LetterSink) -> Result<(), BoxError> {
         if !self.spec.is_composite {
             return self.drive(out, letters).await;
         }
@@ -175,7 +197,7 @@ impl Workload {
         self.drive(both.build()?, letters).await
     }
 
-    async fn drive(&self, out: impl RowSink, letters: impl RowSink) -> Result<(), BoxError> {
+    async fn drive(&self, out: impl RowSink, letters: impl LetterSink) -> Result<(), BoxError> {
         let out = self.instrument(OUT, out);
         match self.spec.api {
             Api::Named | Api::Stateful => self.run_named(out, letters).await,
@@ -187,7 +209,7 @@ impl Workload {
     }
 
     /// Runs a `Job::named` that reads the numbers.
-    pub async fn run_named<S: RowSink>(&self, out: S, letters: impl RowSink) -> Result<(), BoxError> {
+    pub async fn run_named<S: RowSink>(&self, out: S, letters: impl LetterSink) -> Result<(), BoxError> {
         let parser = self.spec.clone();
         let spec = self.spec.clone();
         let source = CustomSource::new(Numbers::of(&spec));
@@ -207,18 +229,18 @@ impl Workload {
     }
 
     /// Adds the dead-letter sink and the options to a `Job::named`, and runs it.
-    pub async fn finish_named<J: JobSource, S: TwoPhaseSink, L: RowSink>(
+    pub async fn finish_named<J: JobSource, S: TwoPhaseSink, L: LetterSink>(
         &self,
         job: JobBuilder<J, S>,
         letters: L,
     ) -> Result<(), BoxError> {
         let this = self.clone();
         let control = self.control.clone();
-        let convert = |letter: &DeadLetter| L::Record::from(Row::of_letter(letter));
+        let convert = |letter: &DeadLetter| Row::of_letter(letter).into();
         let job = if self.spec.joins_letters {
             job.dead_letters_with(letters, convert)
         } else {
-            job.dead_letters_with(self.instrument(LETTERS, letters), convert)
+            job.dead_letters_with(InstrumentedLetters(self.clone(), letters), convert)
         };
         let job = job
             .checkpoint_records(self.spec.per_txn)

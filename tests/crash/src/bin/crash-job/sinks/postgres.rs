@@ -5,7 +5,7 @@ use std::time::Duration;
 use ratified::{BoxError, Cause, job::Job};
 use ratified_crash::job::{LETTERS, OUT, PostgresMode, Row, Workload};
 use ratified_postgres::{
-    CopyRow, Database, MirrorSink, PgRecord, PostgresSink, Staging, Table,
+    CopyRow, Database, MirrorSink, PgRecord, PostgresSink, PostgresSinkBuilder, Staging, Table,
     cdc::{CdcSource, Change, Value},
     spi::PostgresTuning as _,
 };
@@ -33,9 +33,12 @@ impl PgRecord for TableRow {
 }
 
 pub(super) async fn run(job: &Workload, url: &str, mode: PostgresMode) -> Result<(), BoxError> {
+    if !job.spec.joins_letters {
+        return job.run(async |job, part| sink(job, part, url, mode)).await;
+    }
+    // Only a builder learns that it takes dead letters, and lets them join.
     let shared = database(url)?;
-    let connect = || if job.spec.joins_letters { Ok(shared.clone()) } else { database(url) };
-    job.run(async |job, part| sink_in(job, part, connect()?, mode)).await
+    job.run_with(builder(job, OUT, shared.clone(), mode)?.build()?, builder(job, LETTERS, shared, mode)?).await
 }
 
 fn database(url: &str) -> Result<Database, BoxError> {
@@ -49,15 +52,15 @@ pub(super) fn sink(
     url: &str,
     mode: PostgresMode,
 ) -> Result<PostgresSink<TableRow>, BoxError> {
-    sink_in(job, part, database(url)?, mode)
+    Ok(builder(job, part, database(url)?, mode)?.build()?)
 }
 
-fn sink_in(
+fn builder(
     job: &Workload,
     part: &'static str,
     database: Database,
     mode: PostgresMode,
-) -> Result<PostgresSink<TableRow>, BoxError> {
+) -> Result<PostgresSinkBuilder<TableRow>, BoxError> {
     let schema = job.spec.alias.as_ref().unwrap_or(&job.spec.name);
     let table = |name| Table::new(format!("{part}_{name}"), ["key", "n", "value"])?.in_schema(schema);
     let pass = job.steps(part);
@@ -69,7 +72,7 @@ fn sink_in(
         PostgresMode::Ledger => sink.staging(Staging::Ledger),
         _ => sink.staging(Staging::Prepared),
     };
-    Ok(sink.on_step(move |step| pass(&step)).build()?)
+    Ok(sink.on_step(move |step| pass(&step)))
 }
 
 /// Mirrors the publication that has the job's name, until it has caught up. A replica keeps following it.
