@@ -32,7 +32,7 @@ pub(crate) struct Process {
 impl Process {
     pub(crate) fn start(command: &mut Command) -> Self {
         Self::start_with(command, |launcher, command| {
-            command.stderr(launcher.open_log().unwrap());
+            command.stdout(launcher.open_log().unwrap()).stderr(launcher.open_log().unwrap());
         })
     }
 

@@ -1,7 +1,11 @@
 //! Passes a job's requests to its servers up to a chosen write, so that the job can be killed just after that write.
+//!
+//! A write is a request that can change what a server keeps. The statements of a transaction are one write, at its
+//! commit: a kill between them leaves what a kill before them does.
 
 use std::{
     io::{self, Read as _, Write as _},
+    mem,
     net::{SocketAddr, TcpStream},
     sync::{
         Arc,
@@ -11,7 +15,7 @@ use std::{
 
 use ratified_servers::proxy::Relay;
 
-const WRITES: [&str; 6] = ["INSERT ", "UPDATE ", "DELETE ", "COMMIT", "POST /", "PUT /"];
+const CHANGES: [&str; 5] = ["INSERT ", "UPDATE ", "DELETE ", "POST /", "PUT /"];
 /// PostgreSQL's message that runs a prepared statement, and so has no SQL.
 const BIND: u8 = b'B';
 
@@ -46,10 +50,11 @@ impl Limiter {
 
     fn pass_requests(&self, mut from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
         let mut buffer = vec![0; 1 << 16];
+        let mut session = Session::default();
         loop {
             let length = from.read(&mut buffer)?;
             let request = &buffer[..length];
-            let cost = usize::from(may_write(request));
+            let cost = usize::from(session.is_write(request));
             if length == 0 || self.0.fetch_update(SeqCst, SeqCst, |left| (left > 0).then(|| left - cost)).is_err() {
                 // The connection stays open until the job is killed.
                 return io::copy(&mut from, &mut io::sink()).map(drop);
@@ -59,7 +64,22 @@ impl Limiter {
     }
 }
 
-fn may_write(request: &[u8]) -> bool {
-    let text = String::from_utf8_lossy(request);
-    request.first() == Some(&BIND) || WRITES.iter().any(|word| text.contains(word))
+#[derive(Default)]
+struct Session {
+    is_in_transaction: bool,
+    has_changes: bool,
+}
+
+impl Session {
+    fn is_write(&mut self, request: &[u8]) -> bool {
+        let text = String::from_utf8_lossy(request).replace("COMMITTED", "");
+        let last = |words: &[&str]| words.iter().filter_map(|word| text.rfind(word)).max();
+        self.has_changes |= request.first() == Some(&BIND) || last(&CHANGES).is_some();
+        let begin = last(&["BEGIN", "START TRANSACTION", "AND CHAIN"]);
+        let end = last(&["COMMIT", "ROLLBACK"]);
+        if begin.is_some() || end.is_some() {
+            self.is_in_transaction = begin > end;
+        }
+        (end.is_some() || !self.is_in_transaction) && mem::take(&mut self.has_changes)
+    }
 }
