@@ -25,6 +25,9 @@ pub(super) struct LiveJob {
     setup: Setup,
     pub(super) name: String,
     pub(super) dir: PathBuf,
+    /// The URLs for all copies. With another address of its destination, a copy would make another first commit.
+    pub(super) server: String,
+    pub(super) coordinator: String,
     traffic: JoinHandle<()>,
 }
 
@@ -37,7 +40,9 @@ impl LiveJob {
         setup.server().sql(&format!("CREATE TABLE {name} (id serial PRIMARY KEY, n bigint NOT NULL)"));
         setup.server().create_letter_table(&format!("{name}_letters"));
         let traffic = tokio::spawn(keep_appending(File::create(dir.join("input.txt")).unwrap()));
-        Self { setup: setup.clone(), name, dir, traffic }
+        let server = setup.server().address();
+        let coordinator = setup.coordinator().url.clone();
+        Self { setup: setup.clone(), name, dir, server, coordinator, traffic }
     }
 
     /// A copy of 0.8.0 that follows the input.
@@ -58,7 +63,7 @@ impl LiveJob {
         };
         let mut command = Command::new(&programs.job);
         command.arg(format!("named-live-{:?}", self.setup.sink).to_lowercase()).arg(&self.name).current_dir(&self.dir);
-        command.env("SERVER", self.setup.server().address()).env("COORDINATOR", &self.setup.coordinator().url);
+        command.env("SERVER", &self.server).env("COORDINATOR", &self.coordinator);
         command.env("STATE", state).env("FOLLOW", "1");
         command
     }

@@ -8,7 +8,7 @@ use std::{
     mem,
     net::{SocketAddr, TcpStream},
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicUsize, Ordering::SeqCst},
     },
 };
@@ -19,17 +19,23 @@ const CHANGES: [&str; 5] = ["INSERT ", "UPDATE ", "DELETE ", "POST /", "PUT /"];
 /// PostgreSQL's message that runs a prepared statement, and so has no SQL.
 const BIND: u8 = b'B';
 
+/// Holds the budget of new connections. Older connections, which belong to the old owner, keep theirs.
+#[derive(Clone)]
+pub(super) struct Limiter(Arc<Mutex<Budget>>);
+
 /// The number of writes that may still pass, to all servers together.
-#[derive(Clone, Default)]
-pub(super) struct Limiter(Arc<AtomicUsize>);
+#[derive(Clone)]
+pub(super) struct Budget(Arc<AtomicUsize>);
 
 impl Limiter {
-    pub(super) fn allow(&self, writes: usize) {
-        self.0.store(writes, SeqCst);
+    pub(super) fn new() -> Self {
+        Self(Arc::new(Mutex::new(Budget::of(usize::MAX))))
     }
 
-    pub(super) fn is_used_up(&self) -> bool {
-        self.0.load(SeqCst) == 0
+    pub(super) fn allow(&self, writes: usize) -> Budget {
+        let budget = Budget::of(writes);
+        *self.0.lock().unwrap() = budget.clone();
+        budget
     }
 
     /// Returns a server's URL with the address of a new relay.
@@ -40,12 +46,23 @@ impl Limiter {
         let relay = Relay::start(server, move |mut from, mut to| {
             // An error means that one side has closed the connection.
             if to.peer_addr().is_ok_and(|peer| peer == server) {
-                let _ = limiter.pass_requests(from, to);
+                let budget = limiter.0.lock().unwrap().clone();
+                let _ = budget.pass_requests(from, to);
             } else {
                 let _ = io::copy(&mut from, &mut to);
             }
         });
         url.replace(address, &relay.address().to_string())
+    }
+}
+
+impl Budget {
+    fn of(writes: usize) -> Self {
+        Self(Arc::new(AtomicUsize::new(writes)))
+    }
+
+    pub(super) fn is_used_up(&self) -> bool {
+        self.0.load(SeqCst) == 0
     }
 
     fn pass_requests(&self, mut from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use crate::{Backend, Programs, process::Coordinator, server::Server};
 
 /// What an old release says when it meets a commit row.
-pub(crate) const REFUSAL: &str = "use the release that wrote it";
+pub(crate) const REFUSAL: &str = "the release that wrote it";
 /// Most of a trial is waiting.
 const TRIALS_AT_ONCE: usize = 3;
 

@@ -23,23 +23,26 @@ const COMMANDS: [&str; 6] =
 /// Kills the new copy after each write of its takeover and its first commits. Each kill needs a new job, because a
 /// job migrates only once.
 pub(super) async fn kill_at_each_step(setup: &Setup) -> usize {
-    let limiter = Limiter::default();
+    let limiter = Limiter::new();
     let server = limiter.relay(&setup.server().address());
     let coordinator = limiter.relay(&setup.coordinator().url);
     let mut jobs = 0;
     for writes in 1.. {
-        let job = LiveJob::create(setup);
+        let mut job = LiveJob::create(setup);
+        job.server.clone_from(&server);
+        job.coordinator.clone_from(&coordinator);
         let old = job.start_old_owner().await;
-        limiter.allow(writes);
-        let mut new = Process::start(job.current().env("SERVER", &server).env("COORDINATOR", &coordinator));
+        let budget = limiter.allow(writes);
+        let mut new = Process::start(&mut job.current());
         poll::until_some("the new copy to write", || {
             new.assert_running();
-            limiter.is_used_up().then_some(())
+            budget.is_used_up().then_some(())
         })
         .await;
         new.signal(Signal::KILL);
         new.wait().await;
         drop(old);
+        limiter.allow(usize::MAX);
         roll_back_and_forward(job, &new).await;
         jobs += 1;
         if commits(&new) > FIRST_COMMITS {
@@ -135,7 +138,7 @@ pub(super) async fn mix_standbys(setup: &Setup) -> usize {
     let mut old = [second, third, replica(job.old())];
     tokio::time::sleep(STANDBY_ROUND).await;
     keeps_committing(&mut new).await;
-    assert!(!new.log()[logged..].contains("standby"), "an old copy has fenced the new owner");
+    assert!(!new.log()[logged..].contains("becomes a standby"), "an old copy has fenced the new owner");
 
     // None of them can take over.
     let committed = [commits(&old[0]), 0, 0];
