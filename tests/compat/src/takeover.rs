@@ -52,8 +52,9 @@ impl Scenario {
                 continue;
             }
             if job.gets_commit_row() {
-                expect_stop(&mut command(old, &coordinator, "old"), REFUSAL).await;
+                // The successor may so far have finished only the old commit, which converts nothing.
                 Process::start(&mut command(new, &coordinator, "new")).succeeds().await;
+                expect_stop(&mut command(old, &coordinator, "old"), REFUSAL).await;
                 continue;
             }
             if !job.is_diskless() {
