@@ -6,7 +6,7 @@ use ratified_servers::launcher::Signal;
 use ratified_tests::poll;
 
 use super::{
-    Place, REFUSAL, Setup,
+    Place, REFUSAL, Setup, Sink,
     job::{LiveJob, commits, keeps_committing, refuses, start_committing},
     limiter::Limiter,
 };
@@ -156,16 +156,18 @@ pub(super) async fn run_old_commands(setup: &Setup) -> usize {
     let job = LiveJob::create(setup);
     let mut new = job.migrate().await;
     if setup.place != Place::Directory {
-        refuses_everything(|| job.old(), &[REFUSAL]).await;
+        refuses_everything(|| job.old(), &COMMANDS, &[REFUSAL]).await;
         keeps_committing(&mut new).await;
     }
     new.stop().await;
-    refuses_everything(|| job.old(), &[REFUSAL]).await;
+    refuses_everything(|| job.old(), &COMMANDS, &[REFUSAL]).await;
     drop(start_committing(&mut job.current()).await);
-    refuses_everything(|| job.old(), &[REFUSAL]).await;
+    refuses_everything(|| job.old(), &COMMANDS, &[REFUSAL]).await;
 
-    // An operator may try an empty state directory or coordinator. The commands that an error then advises fail too.
-    let reasons = [REFUSAL, "seek --to destination"];
+    // An operator may try an empty state directory or coordinator. Of a `PostgresSink`, 0.8.0 then finds a commit whose
+    // position it cannot read. It must not guess one, but it still obeys a command that states the position.
+    let reasons = [REFUSAL, "seek --to destination", "has no record with a position"];
+    let commands = if matches!(setup.sink, Sink::Tables) { &COMMANDS[..2] } else { &COMMANDS };
     if setup.has_coordinator() {
         let empty = Coordinator::start(&setup.site.old.ratifyd, &job.dir.join("empty"), &[]).await;
         let on_empty = || {
@@ -173,11 +175,11 @@ pub(super) async fn run_old_commands(setup: &Setup) -> usize {
             old.env("COORDINATOR", &empty.url);
             old
         };
-        refuses_everything(on_empty, &reasons).await;
+        refuses_everything(on_empty, commands, &reasons).await;
     } else if setup.place == Place::Directory {
         let [state, aside] = ["state", "aside"].map(|name| job.dir.join(name));
         fs::rename(&state, &aside).unwrap();
-        refuses_everything(|| job.old(), &reasons).await;
+        refuses_everything(|| job.old(), commands, &reasons).await;
         fs::remove_dir_all(&state).unwrap();
         fs::rename(&aside, &state).unwrap();
     }
@@ -187,8 +189,8 @@ pub(super) async fn run_old_commands(setup: &Setup) -> usize {
 }
 
 /// The run and each command must fail with one of the reasons.
-async fn refuses_everything(old: impl Fn() -> Command, reasons: &[&str]) {
-    let commands = COMMANDS.map(|command| format!("{command} --yes --force"));
+async fn refuses_everything(old: impl Fn() -> Command, commands: &[&str], reasons: &[&str]) {
+    let commands = Vec::from_iter(commands.iter().map(|command| format!("{command} --yes --force")));
     let mut mistakes = Vec::new();
     for command in ["run"].into_iter().chain(commands.iter().map(String::as_str)) {
         let mut copy = Process::start(old().env("COMMAND", command).env_remove("FOLLOW"));
