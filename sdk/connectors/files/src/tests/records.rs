@@ -71,7 +71,7 @@ async fn json_floats_keep_their_last_digit() {
 #[tokio::test]
 async fn a_letter_maker_gives_the_letters_of_the_records() {
     let lines = (0..40_000).map(|id| format!("{{\"id\":{}}}\n", id % 260));
-    let (_dir, path) = file(&String::from_iter(lines));
+    let (_dir, path) = file(String::from_iter(lines));
     let (records, _) = read_all(&mut orders(&path), None, 999).await.unwrap();
     let maker = FileRecord::letter_maker(&records);
     for (index, record) in records.iter().enumerate() {
