@@ -59,7 +59,9 @@ macro_rules! run_job {
     ($input:expr, $follows:expr, |$pipeline:ident| $complete:expr) => {{
         let job = Job::named("payments");
         if let Some((brokers, topic)) = topic_of($input) {
-            let source = KafkaSource::new(Brokers::new(brokers)?, topic, topic)?;
+            // Each round reads the topic again, and a new job would stop at the offsets of an earlier one.
+            let group = format!("{topic}-{}", std::process::id());
+            let source = KafkaSource::new(Brokers::new(brokers)?, topic, &group)?;
             let source = if $follows { source } else { source.until_end() };
             let $pipeline = job.source(source.json::<Payment>());
             run_to_end($complete).await
