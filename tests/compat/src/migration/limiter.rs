@@ -93,7 +93,8 @@ impl Session {
         let last = |words: &[&str]| words.iter().filter_map(|word| text.rfind(word)).max();
         self.has_changes |= request.first() == Some(&BIND) || last(&CHANGES).is_some();
         let begin = last(&["BEGIN", "START TRANSACTION", "AND CHAIN"]);
-        let end = last(&["COMMIT", "ROLLBACK"]);
+        // `PostgresSink` ends the transaction of a single call with a request that has only END.
+        let end = last(&["COMMIT", "ROLLBACK", "END\0"]);
         if begin.is_some() || end.is_some() {
             self.is_in_transaction = begin > end;
         }

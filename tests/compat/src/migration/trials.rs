@@ -166,7 +166,7 @@ pub(super) async fn run_old_commands(setup: &Setup) -> usize {
 
     // An operator may try an empty state directory or coordinator. Of a `PostgresSink`, 0.8.0 then finds a commit whose
     // position it cannot read. It must not guess one, but it still obeys a command that states the position.
-    let reasons = [REFUSAL, "seek --to destination", "has no record with a position"];
+    let reasons = [REFUSAL, "seek --to destination", "has no record with a position", "cannot tell where"];
     let commands = if matches!(setup.sink, Sink::Tables) { &COMMANDS[..2] } else { &COMMANDS };
     if setup.has_coordinator() {
         let empty = Coordinator::start(&setup.site.old.ratifyd, &job.dir.join("empty"), &[]).await;
