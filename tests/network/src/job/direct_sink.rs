@@ -226,15 +226,16 @@ impl<R: Row> DirectHooks for Table<R> {
             let stored = stored_marker(database, &name).ok_or_else(|| base.conflict())?;
             let stored = MarkerRows::of(&stored);
             let row = stored.row.filter(|_| Some(stored.base) == base.previous).ok_or_else(|| base.conflict())?;
-            if row.txn().is_some() {
-                self.link.sim.reach(Situation::BaseReplacedAfterCommit);
-            }
+            let has_later_commit = row.txn().is_some();
             let row = CommitRow::from_bytes(&[token, &row.to_bytes()[token.len()..]].concat());
             let value = MarkerRows { base: base.value, row }.join().into_bytes();
             database.apply(Write { objects: vec![(name.clone(), Some(value))], ..Write::default() });
-            Ok(())
+            Ok::<_, SinkError>(has_later_commit)
         };
-        self.link.write(&label, replace).await?
+        if self.link.write(&label, replace).await?? {
+            self.link.sim.reach(Situation::BaseReplacedAfterCommit);
+        }
+        Ok(())
     }
 
     fn begins_at(&self, transaction: &mut Transaction<R>, position: &CommittedPosition) {
